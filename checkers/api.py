@@ -76,8 +76,8 @@ def check(
       promises than linearizability, and the result says which promises were checked.
     - `budget` limits the whole check, not each key. If the budget runs out, the verdict is unknown.
     - `engine` selects the algorithm: "auto", "register", "search" or "reference".
-    - `all_keys=True` checks every key, instead of stopping at the first violation. Keys are checked separately if the
-      model allows it, starting with the key that has the fewest operations.
+    - `all_keys=True` checks every key, instead of stopping at the first violation. If the model's keys are independent,
+      they are always checked one at a time, starting with the key that has the fewest operations.
     - `isolation` is the level for the models `list-append` and `rw-register`; by default strict-serializable.
     - `consistency` is "linearizable" or "eventual". With "eventual", only the final reads of a set or a counter are
       checked. "eventual" is the default for a set whose history has an operation named `broadcast`.
@@ -85,11 +85,11 @@ def check(
     The other arguments are for the harness, and you can ignore them:
 
     - `clock` returns the current time in seconds, and is used to enforce `budget.seconds`.
-    - `meter` tracks a budget that earlier work, such as reading a file, has partly spent. It replaces `budget` and
-      `clock`.
-    - `survey` lists the types of the values in the full history, and is needed if `history` is an excerpt. The checker
-      uses these types to explain a reply of the wrong type. Suppose a counter returns a string. If other replies are
-      numbers, the system returned corrupt data. If no reply is a number, the client probably recorded the replies
+    - `meter` lets the check share one budget with earlier work, such as reading a file. It records how much has been
+      spent so far. If you pass `meter`, the check ignores `budget` and `clock`.
+    - `survey` lists the types of the values in the full history, when `history` is only an excerpt. The checker needs
+      these types to judge a reply of the wrong type, such as a string from a counter. If other replies in the full
+      history are numbers, the system returned corrupt data. If none is, the client probably recorded the replies
       incorrectly.
 
     Raises HistoryError or ModelError for input that cannot be checked.

@@ -57,7 +57,8 @@ class Result:
 
     - A reply has a type that the model cannot return.
     - A `drain` of a queue overlaps other operations, and the history does not say when the drain removed each element.
-      The checker found no legal timing for the removals, but did not try every timing.
+      The checker tried some of the ways to interleave the removals with the other operations. None was legal, but an
+      untried one may be.
 
     For a history of transactions:
 

@@ -40,8 +40,9 @@ class Violation:
     - `sentence` describes the operations, why they contradict each other, and where they were recorded.
     - `span` is the time span of the whole run.
     - `anomaly` is the kind of violation, such as a stale read, if known.
-    - `label` is the kind of violation that `sentence` names at its end, if any. It may be only a first guess, made when
-      the counterexample was found, so use `anomaly` to classify a violation.
+    - `label` is the kind of violation named at the end of `sentence`, if any, as in "...: a stale read". It is only a
+      first guess, so use `anomaly` to classify a violation. The checker determines `anomaly` in a later step, and does
+      not always update `label` to match.
     - `source` holds the history and the model that were checked, so that a caller can search for further violations.
     """
 

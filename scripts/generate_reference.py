@@ -74,8 +74,9 @@ API_PAGES = (
         "generators.md",
         "splitbrain.generators",
         "Generators decide which operations a [custom workload](../workloads.md#custom-workloads) performs, on which "
-        "thread and when. As in Jepsen, a generator is an immutable value that never blocks or reads a clock. Each one "
-        "has the methods `next` and `update` of [`Generator`](#class-generator), which are described only there.",
+        "thread and when. As in Jepsen, a generator is an immutable value that never blocks or reads a clock. Every "
+        "generator has the methods `next` and `update`. This page describes them once, under "
+        "[`Generator`](#class-generator).",
     ),
     ApiPage(
         "strategies.md",

@@ -83,8 +83,8 @@ class History:
     def of_operations(cls, operations: Iterable[Operation], source: str = "history") -> "History":
         """Return the history of these operations, ordered by their call and return times. O(n log n).
 
-        If the operations have times, their `call_rank` and `return_rank` are ignored. If they have no times, they must
-        come from another `History`, and they keep the order that they had there.
+        If the operations have no times, they must come from another `History`. They are then ordered by their positions
+        in that history, which are stored in `call_rank` and `return_rank`.
         """
         operations = list(operations)
         if any(map(_lacks_a_time, operations)) and _has_distinct_ranks(operations):

@@ -75,8 +75,9 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
     - `status` is "ok", "fail" (the operation certainly had no effect) or "info" (indeterminate).
     - `version` is the register's version, if the reply had one.
     - `actual` is the value that a failed operation observed, such as the value that made a cas fail.
-    - `error` says why the operation did not succeed. The checker ignores a failed cas unless `error` is "mismatch" or
-      `actual` is set.
+    - `error` says why the operation did not succeed. The error "mismatch" means that a cas did not find the value that
+      it expected. A failed cas reveals something about the register's value only if it has this error, or if `actual`
+      holds the value that it found. The checker ignores any other failed cas.
     - `echoed` means that `result` only repeats the argument. Some file formats record "no result" in this way.
 
     Times may be in any unit. An operation with a `call_time` but no `return_time` never returned, and is treated as
@@ -89,8 +90,9 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
       their line numbers.
     - `recorded_as` is the operation's original name, if the operation was translated for the model. For example, a
       `delete` is checked as a write of null.
-    - `call_inferred` means that the file had only completions. `call_rank` and `return_rank` then give the order within
-      each process, but not the real-time order.
+    - `call_inferred` is true if the history file recorded only completions, so that splitbrain had to infer the calls.
+      `call_rank` and `return_rank` then order the operations of each process, but do not give the real-time order
+      between processes.
     """
 
     f: str

@@ -32,8 +32,8 @@ def unfinished(result: Result, model: Model | str, meter: Meter | None = None) -
 
     `result` is what `check` returned for `model`. The operations are grouped by key, in call order.
 
-    The answer is "undecided" if deciding takes too much work. You can ignore the argument `meter`: the harness uses it
-    to pass in the remaining budget.
+    Finding out whether an operation took effect can require a search. If the search exceeds its budget, the answer for
+    that operation is "undecided". The harness uses `meter` to pass in its remaining budget; you can omit this argument.
     """
     model, meter = wrap_model(get(model) if isinstance(model, str) else model), meter or Meter(Budget())
     for part in result.keys or (result,):

@@ -46,8 +46,9 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
 
     For a history of transactions, the model is `list-append` if the first transaction that writes uses `append`.
 
-    If no model fits, the cause may be corrupt reads, such as a string among integers. The function therefore tries
-    again with one type of result at a time: for example, with only the integer reads, then with only the string reads.
+    If no model fits, the cause may be a corrupt read, such as one that returns a string when all others return
+    integers. `guess` therefore tries again for each type of result: here, once without the string read and once without
+    the integer reads. If these attempts together find exactly one model, `guess` returns its name.
 
     Raises ModelError if several models fit or none does. The message names the command-line option to use.
     """

@@ -74,10 +74,10 @@ class Hints:
     per_key: bool | None = None
     """Whether each key is an independent copy of the model. This setting can change the verdict. With True, keys are
     checked separately, and the history is linearizable if and only if each key's history is (Herlihy and Wing's
-    locality). With False, all keys share one state. None acts as True, unless the function `step` reads
-    `operation.key`. In that case the model might keep several keys in one state, so `check` checks the history twice:
-    key by key, and as a whole. If one verdict is valid and the other invalid, `check` raises a ModelError that asks you
-    to set `per_key`.
+    locality). With False, all keys share one state. The default, None, normally acts as True. The exception is a model
+    whose `step` reads `operation.key`, because it might keep several keys in one state. For such a model, the default
+    is to check the history twice, once with True and once with False. If one verdict is valid and the other invalid,
+    `check` raises a ModelError that asks you to set `per_key`.
     """
 
     observes: Callable[[Operation], bool] = _may_have_taken_effect
@@ -86,8 +86,8 @@ class Hints:
     """
 
     datatype: str = ""
-    """Set by built-in models: the data type that `step` implements, such as "queue", so that specialized engines can be
-    used. This hint is ignored if a user replaces `initial`, `step` or `observes`.
+    """The data type that `step` implements, such as "queue". Built-in models set it so that the checker can use an
+    engine specialized for that type. This hint is ignored if a user replaces `initial`, `step` or `observes`.
     """
 
     single_value: bool = False
@@ -99,16 +99,16 @@ class Hints:
     """If True, the state is a pair (value, number of updates so far). Replies report that number as their `version`."""
 
     reads_change_state: bool = False
-    """Whether the operations in `reads` may change the model's state by revealing something that was unknown. For
-    example, the model `bank` can learn the total amount of money from the first read. Even with True, an indeterminate
-    read reveals nothing about the state.
+    """Whether the model may update its state with what it learns from an operation in `reads`. For example, the model
+    `bank` can learn the total amount of money from the first read, and keep that total as its state. An indeterminate
+    read has no result, so the model never learns from it.
     """
 
     appends: frozenset[str] = frozenset()
-    """Names of operations that append their value to a string. Setting this hint declares that the state is a string.
+    """Names of operations that append their value to a string. Set this hint only if the model's state is that string.
     The operations in `reads` must return the whole string, and those in `overwrites` must replace the string with their
-    value. Successful reads must be the only operations that reveal anything about the string, so there must be no
-    compare-and-set.
+    value. Only successful reads may reveal anything about the string. This rules out compare-and-set, whose outcome
+    reveals whether the string matched.
     """
 
     footprint: Callable[[Operation], Hashable] | None = None
@@ -124,24 +124,25 @@ class Hints:
     normalizer: Callable[[Iterable[Operation]], Callable[[State], State | Illegal]] | None = None
     """Lets the search merge equivalent states. Given all operations of the history, `normalizer` returns a function
     `normalize(state)`, which gives the state's canonical form. Two states may share a form only if they allow exactly
-    the same sequences of the history's operations. For example, if the only `get` of a `kv` key returns "ab", the
-    states "x" and "y" are equivalent. That `get` is illegal in both states, and stays illegal whatever is appended.
-    `normalize` may also return ILLEGAL for a state that cannot occur in any linearization.
+    the same sequences of the history's operations. For example, suppose that clients append to a string, and the
+    history's only read returns "ab". The states "x" and "y" are then equivalent: both allow any append, and neither can
+    grow into "ab". `normalize` may also return ILLEGAL for a state that cannot occur in any linearization.
     """
 
     satisfiable: Callable[[Iterable[Operation]], Callable[[Operation], bool]] | None = None
-    """Detects impossible operations, such as a dequeue of a value that was never in the queue. Given all operations of
-    the history, it returns a function `possible(operation)`. That function must return true if the operation is legal
-    in some reachable state. A state is reachable if the history's operations can produce it, in any order and with any
-    number of repetitions.
+    """Detects impossible operations, such as a dequeue of a value that was never in the queue. `satisfiable` receives
+    all operations of the history, and returns a function `possible(operation)`. That function may return false only if
+    `operation` is illegal in every reachable state. A state is reachable if the history's operations can produce it,
+    even by being reordered, repeated or left out.
     """
 
     values_of: Callable[[Operation], tuple[State, ...] | None] | None = None
-    """Lets the checker make a counterexample smaller by deleting groups of related operations. Return the values that
-    the operation involves, such as `(5,)` for an enqueue or a dequeue of 5. Return `()` if the operation can always be
-    deleted, or None if it must never be deleted. Operations that share a value belong to the same group, so an
-    operation with `(5, 6)` merges the groups of 5 and 6. Choose the values so that a linearizable history stays
-    linearizable when whole groups are deleted.
+    """Lets the checker make a counterexample smaller by deleting groups of related operations. Given an operation,
+    return the values that it involves. Operations that share a value form a group. For example, return `(5,)` for both
+    the enqueue and the dequeue of 5, so that they are deleted together. If you return `(5, 6)` for one operation, all
+    operations on 5 or 6 form a single group. Return `()` if the operation can be deleted on its own, or None if it must
+    never be deleted. Choose the values so that deleting whole groups never creates a violation in a linearizable
+    history.
     """
 
     likely_order: Callable[[Sequence[Operation]], Sequence[Operation] | None] | None = field(
@@ -152,25 +153,29 @@ class Hints:
     """
 
     projections: "Projections | None" = None
-    """Simpler models for parts of the state, such as the elements of a set (see `Projections`). If a history is
-    linearizable, each part's model must accept the operations on that part.
+    """Divides the state into parts, such as the elements of a set, and gives each part a simpler model (see
+    `Projections`). These models must not be stricter than the full model. If the full model accepts a history, each
+    part's model must accept that history's operations on the part.
     """
 
     with_gaps: "Model | None" = None
-    """A weaker model that tolerates missing operations, so that the checker may delete any operation from a
-    counterexample. For example, the weaker model may let a register's version skip numbers. The weaker model must
-    accept every subset of the operations of a linearizable history.
+    """A weaker model that the checker uses while it removes operations to make a counterexample smaller. A removal must
+    not create a new violation. For example, removing the write of version 2 makes a register jump from version 1 to 3,
+    so the weaker model allows such gaps. The weaker model must accept every subset of the operations of a linearizable
+    history.
     """
 
     relaxed: "Model | None" = field(default=None, compare=False)
-    """A weaker model that keeps the counterexamples from `find_anomaly` small. In this model, an update does not depend
-    on the previous state. For example, a cas from 1 to 2 may succeed whatever the register holds, so a counterexample
-    with this cas can omit the write of 1. The weaker model must accept every history that the original model accepts.
+    """A weaker model in which no update depends on the previous state. The checker uses it to keep the counterexamples
+    from `find_anomaly` small. For example, a counterexample that contains a successful cas from 1 to 2 must normally
+    also contain the write of 1. In the weaker model, the cas can succeed whatever the register holds, so the write can
+    be left out. The weaker model must accept every history that the original model accepts.
     """
 
     find_anomaly: Callable[[Sequence[Operation]], "Anomaly | None"] | None = field(default=None, compare=False)
-    """Looks for a contradiction by rules rather than search. Returns the few operations involved, or None if it finds
-    none. It may miss a contradiction, but any that it reports must be real: the operations cannot be linearized.
+    """A function that recognizes common anomalies, such as a stale read, without searching for a linearization. It
+    returns an `Anomaly` with the few operations involved, or None if it finds no anomaly. It may miss anomalies, but it
+    must never report one in a linearizable history. The operations that it returns must be impossible to linearize.
     """
 
 
@@ -186,8 +191,9 @@ class Model(Hints):
     initial: State
     step: Step
     projected_to: tuple[Hashable, ...] = field(default=(), kw_only=True, repr=False)
-    """The part of the state that this model checks, such as one element of a set. The value is `(name,)` in a model
-    that `Model.projected(name)` returned, and empty in any other model. Do not set it yourself.
+    """Marks a model that checks only one part of the state, such as one element of a set. `Model.projected(name)`
+    creates such a model for the part `name`, and sets this attribute to `(name,)`. In any other model, it is empty. Do
+    not set it yourself.
     """
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
     """The model as first constructed. `dataclasses.replace` copies this field, which lets `validating_wrapper`
@@ -317,7 +323,8 @@ class Anomaly(NamedTuple):
     - `core` holds the operations.
     - `blocked` is the operation in `core` that completes the contradiction.
     - `sentence` is the explanation. If it begins with a space or a comma, it is appended to a description of `blocked`.
-      For example, " after process 1 wrote 5" gives "process 3 read 2 after process 1 wrote 5".
+      For example, if `blocked` is described as "process 3 read 2", the sentence " after process 1 wrote 5" gives
+      "process 3 read 2 after process 1 wrote 5".
     - `projection` is normally empty. If the contradiction concerns only one part of the state, such as one element of a
       set, `projection` is a tuple that holds the name of that part (see `Projections`).
     - `relaxed` is true if even the weaker model `Model.relaxed` rejects the operations.

@@ -27,8 +27,8 @@ def total_queue(initial: object = None) -> Model:
 def log(initial: object = None) -> Model:
     """Return a log: `append` returns the offset of its value, and `poll` of an offset returns [[offset, value], ...].
 
-    The model also has the operations of Jepsen's and Maelstrom's `kafka` workloads. No value may be appended to a key
-    twice.
+    The model also accepts the operations of Jepsen's and Maelstrom's `kafka` workloads, such as `send` and `subscribe`.
+    Each key is a separate log, and clients must not append the same value to it twice.
     """
     return _build_model(LOG, initial, LOG_OPERATIONS)
 

@@ -21,11 +21,12 @@ def prune_command(
 ) -> None:
     """Delete old runs to keep the store within a budget, which limits their age or total size.
 
-    Runs and campaigns that are too old are deleted, whatever their verdict. If the store is still too large, the files
-    of valid runs are deleted first, then the oldest failures. The newest campaign is never deleted.
+    Runs and campaigns that are too old are deleted, whatever their verdict. If the store is still too large, the
+    command deletes the files of valid runs. If that is not enough, it deletes runs and campaigns with failures, oldest
+    first, but only if the store would then fit within the budget. The newest campaign is never deleted.
 
-    If a plan has a [store] table, that table sets the budget. Each campaign of the plan then prunes the store
-    automatically, before and after the runs.
+    To prune automatically, set the budget in the [store] table of a plan's TOML file. Every campaign started from that
+    plan then prunes the store before its first run and after its last.
     """
     from splitbrain.harness.campaign.load_plan import load_plan
     from splitbrain.harness.campaign.prune_whole_store import prune_store

@@ -75,14 +75,14 @@ def replay_command(
 ) -> None:
     """Re-run a recorded test and report whether the failure reproduces.
 
-    A run that was recorded in the simulator, and is replayed there, repeats exactly. If the digest of the replay
-    differs from the recorded digest, the replay has diverged.
+    A replay injects the recorded faults into the same nodes at the same times, or follows the run's scenario, if any.
+
+    If both the recording and the replay use the simulator, the run should repeat exactly. The command hashes the
+    history and traces of each run, and reports that the replay has diverged if the hashes differ. If you ask for more
+    replays with --times, the additional ones are not exact: each gets a new seed and new faults.
 
     If the recording or the replay uses real nodes, only the faults are repeated, so the failure may not recur. Use
     --times to replay several times and count how many replays fail.
-
-    A replay injects faults into the recorded nodes at the recorded times, or follows the scenario if the run had one.
-    If you repeat a simulated run with --times, however, each replay after the first gets a new seed and new faults.
 
     Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 (skip
     this commit) if the test cannot run here or cannot decide. A FILE that is not an artefact always gives 254.

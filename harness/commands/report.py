@@ -44,8 +44,8 @@ def report_command(
 ) -> None:
     """Write an HTML report of a run: the counterexample, all operations, latency, throughput, nodes and faults.
 
-    For a campaign, the report shows the failures, the verdicts for each value of an option that the campaign varies,
-    and the changes since the previous campaign.
+    For a campaign, the report shows the failures and what has changed since the previous campaign. If the campaign
+    varies an option, such as the workload, the report also breaks down the verdicts by that option.
 
     For a history file, the command first checks the history, and accepts the options of `splitbrain check`. By default,
     that check is limited to two minutes.

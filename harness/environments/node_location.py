@@ -28,7 +28,8 @@ _RUNNER = "_runner"
 
 
 class NodeLocation(msgspec.Struct, frozen=True, dict=True):
-    """The address and the files of one node, as seen from inside its environment (a path in a container, say).
+    """A node's address and file paths, as seen from inside its environment. For example, if the node runs in a
+    container, `directory` is a path inside that container.
 
     `python` is an interpreter on the node's machine.
     """
@@ -39,7 +40,8 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     directory: str
     python: str = "python3"
     member: str = ""
-    """The name of the node's new member, after a membership change has replaced the original one. Otherwise empty."""
+    """Empty until a membership change replaces the Raft replica on this node. Then it is the new replica's name, such
+    as `n3/2`."""
 
     @property
     def probe_port(self) -> int:

@@ -44,11 +44,11 @@ class Generator(Protocol):
     """
 
     def next(self, context: Context) -> Step | None:
-        """Return a pair: an answer that says what to do, and the generator to use next. Return None if there are no
-        more operations.
+        """Tell the harness what to do next, by returning a pair `(answer, generator)`. The returned generator replaces
+        this one. Return None if there are no more operations.
 
-        The answer is `context.invocation(...)` to start an operation now, `Later` to wait until a given time, or
-        PENDING to wait for an event.
+        There are three possible answers. `context.invocation(...)` starts an operation now. `Later` waits until a given
+        time. PENDING waits for the next invocation or completion.
         """
 
     def update(self, context: Context, event: Event) -> Generator:
@@ -396,8 +396,10 @@ class OnThreads(Struct, frozen=True):
 
     `stream` names the generator's source of random numbers in `Context.streams`, such as "clients".
 
-    `generator` receives only the events of the chosen threads. While it is waiting, events on other threads do not wake
-    it, so they cannot make it consume random numbers.
+    `generator` receives only the events of the chosen threads. When it asks to wait, by answering PENDING or `Later`,
+    `OnThreads` stops calling its `next`. The calls resume when a chosen thread has an event, or when the time in
+    `Later` arrives. Events on other threads do not end the wait, because an extra call to `next` could use up random
+    numbers and so change the generator's later choices.
 
     `chosen` and `waiting` are internal state; do not pass them.
     """

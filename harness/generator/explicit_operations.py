@@ -20,7 +20,8 @@ class ScheduledOperation(Struct, frozen=True, forbid_unknown_fields=True, omit_d
 
     `client` is the number of the client, counted from 0. Clients are assigned to the nodes round-robin.
 
-    `f`, `key` and `value` are those of the invocation in the history; a transaction over several keys has no `key`.
+    `f` is the operation's name, `key` the key that it acts on, and `value` its argument, as in the history. A
+    transaction over several keys has no `key`.
     """
 
     time_ns: Integer

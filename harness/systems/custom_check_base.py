@@ -41,8 +41,8 @@ class Check:
 
         - `history` has the operations of the clients.
         - `logs` maps each node's name to the text of its `node.log`.
-        - `nodes` has the location of each node. If the cluster has not recovered from the faults, the check ends with
-          an unknown verdict as soon as your method uses this list, for example by looping over it.
+        - `nodes` has a `NodeLocation` for each node. You can use this list only if the cluster has recovered from the
+          faults. Otherwise, any use of the list, such as a loop over it, ends the check with an unknown verdict.
         """
         raise UsageError(f"{type(self).__name__} has no method `check`")
 
