@@ -69,20 +69,21 @@ def check(
     consistency: str | None = None,
     survey: ReplySurvey | None = None,
 ) -> Result:
-    """Return whether some order of the operations respects real time and satisfies the model, with the evidence.
+    """Return whether some order of the operations respects real time and satisfies the model, with the proof.
 
     - `history` holds operations or events. Events are sorted by `index`; if any lacks one, they keep the given order.
     - `model` is a `Model`, or the name of a built-in one. The models `bank`, `total-queue` and `log` check weaker
       promises than linearizability, and the result says which promises were checked.
     - `budget` limits the whole check, not each key. If the budget runs out, the verdict is unknown.
-    - `engine` selects the algorithm: "auto", "register", "search" or "reference".
+    - `engine` selects the algorithm: "auto", "register" (for registers with unique values), "search" (for any model) or
+      "reference" (the Wing-Gong search).
     - `all_keys=True` checks every key, instead of stopping at the first violation. If the model's keys are independent,
       they are always checked one at a time, starting with the key that has the fewest operations.
-    - `isolation` is the level for the models `list-append` and `rw-register`; by default strict-serializable.
+    - `isolation` is the isolation level for the models `list-append` and `rw-register`; by default strict-serializable.
     - `consistency` is "linearizable" or "eventual". With "eventual", only the final reads of a set or a counter are
       checked. "eventual" is the default for a set whose history has an operation named `broadcast`.
 
-    The other arguments are for the harness, and you can ignore them:
+    `clock`, `meter` and `survey` are for the harness, and you can ignore them:
 
     - `clock` returns the current time in seconds, and is used to enforce `budget.seconds`.
     - `meter` lets the check share one budget with earlier work, such as reading a file. It records how much has been

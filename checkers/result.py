@@ -40,7 +40,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """The outcome of a check.
+    """The result of a check.
 
     - `reason` explains the verdict in one sentence.
     - `engine` is the algorithm that was used, and `why` says why it was chosen.
@@ -63,7 +63,8 @@ class Result:
     For a history of transactions:
 
     - `anomaly` explains an invalid verdict, instead of `violation`.
-    - `isolation` holds the requested level, the strongest levels that the history satisfies, and the anomalies found.
+    - `isolation` holds the requested isolation level, the strongest levels that the history satisfies, and the
+      anomalies found.
     - `witness` is the commit order.
     - `schedule` is the order of snapshots and commits. An entry `n` means that transaction n takes its snapshot, and
       `~n` (that is, `-n - 1`) means that it commits. For example, `[0, 1, ~0, ~1]` shows two overlapping transactions.

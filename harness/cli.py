@@ -43,7 +43,7 @@ COMMANDS = {
     "gate": ("gate:gate_command", "Decide whether a campaign passes, for use in CI."),
     "compare": ("compare:compare_command", "Compare the failures and performance of two campaigns."),
     "merge": ("merge:merge_command", "Merge the shards of a campaign."),
-    "prune": ("prune:prune_command", "Remove old runs to keep the store within a budget."),
+    "prune": ("prune:prune_command", "Remove old runs by age or total size."),
     "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
     "shrink": ("shrink:shrink_command", "Reduce a failing run to a few faults and operations."),
     "export": ("export_regression_test:export_command", "Export a run as a pytest regression test."),

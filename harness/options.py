@@ -155,13 +155,18 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         ),
     ] = "raft"
     mutant: Annotated[
-        Word | None, Option("A deliberate bug to enable on every node, such as Q1", axis=True, choices=tuple(MUTANTS))
+        Word | None,
+        Option(
+            "A deliberate bug to enable on every node, such as Q1; see `splitbrain mutants`",
+            axis=True,
+            choices=tuple(MUTANTS),
+        ),
     ] = None
     tuning: Annotated[
         str | None,
         Option(
             "Settings of every node, such as snapshot-entries=100,reads=lease. The value random chooses settings for "
-            "the built-in Raft, or for an adapter that implements draw_tuning",
+            "the built-in Raft, or for an adapter that implements System.draw_tuning",
             axis=True,
             has_commas=True,
             parse=_validate_tuning,
@@ -225,7 +230,7 @@ class Options(Settings, frozen=True, kw_only=True):
     concurrency: Annotated[
         str | int,
         Option(
-            "Number of client workers, such as 10, or 4n for four per node; 2n always gives at least six",
+            "Number of concurrent clients, such as 10, or 4n for four per node; 2n always gives at least six",
             axis=True,
             parse=parse_concurrency,
         ),

@@ -126,7 +126,7 @@ class Client:
         return msgspec.convert(reply.value, list[str])
 
     async def status(self, node: str) -> Status:
-        """Return the status of one node, with fields such as its `role`, `term`, `leader` and `commit` index."""
+        """Return the status of one node, with fields such as its Raft `role`, `term`, `leader` and `commit` index."""
         await self._move_to(node)
         answer = await self._exchange(StatusRequest(self._new_id()))
         assert isinstance(answer, Status)

@@ -37,8 +37,8 @@ class History:
     Create a history with `History.of_events` or `History.of_operations`, which raise HistoryError for malformed input.
     Nemesis events are dropped. The constructor and its `columns` argument are internal.
 
-    The history puts all calls and returns in one order. Each operation stores its two positions in that order as
-    `call_rank` and `return_rank`.
+    The history puts all calls (invocations) and returns (completions) in one order. Each operation stores its two
+    positions in that order as `call_rank` and `return_rank`.
 
     `source` is the history's name in messages, such as a file name. `note` holds a warning if the recorded times run
     backwards.

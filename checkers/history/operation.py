@@ -52,7 +52,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     - `version` is the register's version, if the reply had one.
     - `actual` is the value that a failed cas found in the register.
 
-    Fields that are `UNSET` are not written to the file.
+    Fields that are `msgspec.UNSET` are not written to the file.
     """
 
     index: int = MISSING
@@ -69,7 +69,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_defaults=True):
-    """An invocation and its outcome.
+    """An invocation (the call) and its completion (the return), if any.
 
     - `f` is the name of the operation, `value` its argument, and `result` its return value.
     - `status` is "ok", "fail" (the operation certainly had no effect) or "info" (indeterminate).

@@ -51,9 +51,9 @@ def revision_register(initial: object = None) -> Model:
 
 
 def may_be_counts(operations: Iterable[Operation]) -> bool:
-    """Return whether the versions in the replies could be counts of updates.
+    """Return whether the register versions in the replies could be counts of updates.
 
-    That is the case unless a key has a version greater than the number of updates of that key.
+    The result is true unless a key has a version greater than the number of updates of that key.
     """
     update_counts: Counter[Key] = Counter()
     highest: dict[Key, int] = {}

@@ -206,7 +206,7 @@ def _gapped_step(state: State, operation: Operation) -> State | Illegal:
 
 
 def cas_argument(operation: Operation) -> tuple[State, State]:
-    """Return (old, new) of a cas. Raises ModelError for an argument of any other shape."""
+    """Return (old, new) of a cas. Raises ModelError for an argument of any other form."""
     if isinstance(operation.value, tuple) and len(operation.value) == 2:
         return operation.value
     raise ModelError(f"cas takes [old, new], not {operation.value!r}")

@@ -69,7 +69,8 @@ class CheckFlags:
         Flag(
             "--field",
             "What a field of your log means, as ROLE=FIELD: result=got says that the field got holds the result. "
-            "Other examples: f=Input.Op (a nested field); key=bucket,name and cas=old,new (two fields each).",
+            "Other examples: f=Input.Op (the operation's name, in a nested field); "
+            "key=bucket,name and cas=old,new (two fields each).",
         ),
     ] = None
     renames: Annotated[
@@ -92,7 +93,11 @@ class CheckFlags:
         Flag(help="A TOML or JSON file that holds options for reading your log, such as --field and --rename."),
     ] = None
     engine: Annotated[
-        str, Flag(help="The algorithm that checks linearizability: auto, register, search or reference.")
+        str,
+        Flag(
+            help="The algorithm that checks linearizability: auto, register (for registers with unique values), "
+            "search (for any model) or reference (the Wing-Gong search)."
+        ),
     ] = AUTO
     time_limit: Annotated[float | None, Flag(help="Seconds per file, after which the verdict is unknown.")] = None
     memory_limit: Annotated[int | None, Flag(help="Memory limit per file, in bytes.")] = None

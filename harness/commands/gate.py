@@ -25,7 +25,8 @@ def gate_command(
 ) -> None:
     """Decide whether a campaign passes, for use in CI.
 
-    Exits with 0 if the campaign passes, 1 if it fails a check of the gate, 2 if its runs prove too little to decide.
+    Exits with 0 if the campaign passes, 1 if it fails a condition of the gate, 2 if its runs prove too little to
+    decide.
 
     To select a plan's newest campaign, give the plan's name or its file as CAMPAIGN. The command rejects a plan file
     whose options or seeds differ from those that the campaign ran with.

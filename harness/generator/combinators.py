@@ -59,7 +59,7 @@ class Generator(Protocol):
 
 
 Generators = tuple[Generator, ...]
-"""The generators that a combinator combines."""
+"""The generators that a combinator, such as `Mix`, combines."""
 
 
 class _Stateless(Struct, frozen=True):

@@ -12,7 +12,7 @@ from msgspec import Struct
 from splitbrain.checkers.history import NEMESIS, Event, Key
 
 Thread = int | Literal["nemesis"]
-"""A thread of control: a client worker, by number, or the nemesis."""
+"""A thread of control: a client, by number, or the nemesis."""
 Threads = tuple[Thread, ...]
 """Several threads, in a fixed order."""
 
@@ -110,7 +110,7 @@ class Context(Struct, frozen=True):
 
 
 def thread_of(event: Event, workers: int) -> Thread:
-    """Return the thread on which an event occurred, given the number of client `workers`.
+    """Return the thread on which an event occurred, given `workers`, the number of client threads.
 
     For a client, this is `event.process % workers`. With 5 workers, processes 2, 7 and 12 all belong to thread 2.
     """

@@ -18,8 +18,8 @@ class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
 
 
 class Indefinite(Exception):  # noqa: N818
-    """Raised by a client if the outcome is unknown: the operation may have taken effect, may do so later, or may never
-    do so.
+    """Raised by a client if the outcome is indeterminate: the operation may have taken effect, may do so later, or may
+    never do so.
     """
 
 

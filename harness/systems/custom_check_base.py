@@ -20,7 +20,7 @@ class Check:
     """
 
     name: str
-    """The name of its row. Defaults to the class name: `replicas-agree` for `ReplicasAgree`."""
+    """The name of the check in the results. Defaults to the class name: `replicas-agree` for `ReplicasAgree`."""
     timeout_s: float = 60.0
     """How long `check` may take before its verdict is unknown."""
     system: Any

@@ -63,11 +63,11 @@ class ObjectWorkload(Workload):
     final: ClassVar[str] = "read"
     """The operation for the final reads. It must succeed on every object after the faults are healed."""
     has_readers: ClassVar[bool] = False
-    """Whether about half of the workers perform only reads."""
+    """Whether about half of the clients perform only reads."""
 
     @abstractmethod
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
-        """Return the name and the argument of the next operation of `thread`.
+        """Return the name and the argument of the next operation of the client numbered `thread`.
 
         `number` is different for each operation on the same key.
         """
