@@ -31,6 +31,7 @@ from splitbrain.harness.environments.fault_settings import ClockSetting as Clock
 from splitbrain.harness.environments.fault_settings import DiskSetting as DiskSetting
 from splitbrain.harness.environments.fault_settings import PacketFilter as PacketFilter
 from splitbrain.harness.environments.node_location import NodeLocation
+from splitbrain.harness.environments.policy import Policy
 from splitbrain.harness.environments.run_digest import Digest
 from splitbrain.harness.errors import EnvironmentFailure
 
@@ -126,6 +127,7 @@ class Runtime(ABC):
     """Whether time is virtual, so that the seed determines the whole run."""
     has_processes: ClassVar[bool] = True
     """Whether nodes are processes that run the adapter's commands, with logs and files, and not objects in this one."""
+    policy: ClassVar[Policy] = Policy()
 
     @property
     def origin(self) -> Origin | None:

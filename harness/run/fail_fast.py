@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Environment
@@ -23,10 +22,6 @@ _INTERVAL_NS = 250_000_000
 
 _REST_FACTOR = 10
 """Clients wait during a check, so the pause between two checks is at least this many times as long."""
-
-_REAL_TIME_BUDGET = Budget(seconds=1.0)
-_SIMULATED_BUDGET = Budget(steps=1_000_000)
-"""A time limit would make the end of a simulated run depend on the machine."""
 
 _SHORT_EVENTS = 2000
 _MIN_GROWTH = 1.1
@@ -78,10 +73,7 @@ class ViolationWatch:
         return self.seen_ns is not None
 
     async def watch_traces(self, directory: Path) -> None:
-        """Check Raft's invariants at growing intervals, until one is violated.
-
-        This is only for simulated nodes, whose traces can all be read at the same instant.
-        """
+        """Check Raft's invariants at growing intervals, until one is violated. See `Policy.watches_traces`."""
         environment = self._environment
         while self.seen_ns is None:
             await environment.sleep(max(_INTERVAL_NS, environment.now_ns() * (_TRACE_GROWTH - 1)) / 1e9)
@@ -121,7 +113,7 @@ class ViolationWatch:
 
     def _is_invalid(self, events: Sequence[Event]) -> bool:
         """Check the events of one key. Operations that are still pending count as indeterminate."""
-        budget = _SIMULATED_BUDGET if self._environment.is_simulated else _REAL_TIME_BUDGET
+        budget = self._environment.policy.prefix_budget
         try:
             return self._workload.check_prefix(History.of_events(events), budget).verdict is Verdict.INVALID
         except Exception:  # noqa: BLE001 - the final check meets the same error, and reports it

@@ -4,9 +4,9 @@ It starts each operation on its thread, records the invocation and the completio
 is due. An operation is invoked only once its thread is prepared, so the time spent connecting does not count as
 concurrency. The nemesis records its own operations (`nemesis.worker`).
 
-In real time, the operations that complete in one iteration of the event loop share a poll of the generator, and one
-write to the history with the invocations that follow them. An operation is sent only after its invocation is written.
-In virtual time, the generator is polled after every completion, since the run of a seed depends on that order.
+With `Policy.batches_completions`, the operations that complete in one iteration of the event loop share a poll of the
+generator, and one write to the history with the invocations that follow them. An operation is sent only after its
+invocation is written. Otherwise, the generator is polled after every completion.
 """
 
 from __future__ import annotations
@@ -95,16 +95,16 @@ class Driver:
                 break
             if self._on_due is not None:
                 self._on_due(decision)
-            if runtime.is_simulated:
-                runtime.spawn(self._execute_in_virtual_time(decision))
+            if runtime.policy.batches_completions:
+                self._start_in_batch(decision)
             else:
-                self._start_in_real_time(decision)
+                runtime.spawn(self._execute_singly(decision))
         if isinstance(decision, Later):
             self._wake_at(decision.time_ns)
         elif isinstance(decision, Done) and not self._finished.done():
             self._finished.set_result(None)
 
-    async def _execute_in_virtual_time(self, planned: Event) -> None:
+    async def _execute_singly(self, planned: Event) -> None:
         """Prepare the operation's thread, execute the operation, and record both of its events."""
         thread = self._interpreter.thread_of(planned)
         if thread in self._workers:
@@ -116,7 +116,7 @@ class Driver:
         record(self._interpreter.complete(planned, completion, self._runtime.now_ns()))
         self._advance()
 
-    def _start_in_real_time(self, planned: Event) -> None:
+    def _start_in_batch(self, planned: Event) -> None:
         """Buffer the invocation if its thread is prepared, and pass the operation to the thread's task or a new one."""
         thread = self._interpreter.thread_of(planned)
         is_prepared = thread not in self._workers or self._workers[thread].is_prepared
@@ -124,9 +124,9 @@ class Driver:
         if thread in self._next_operations:
             self._next_operations[thread] = operation
         else:
-            self._runtime.spawn(self._execute_in_real_time(thread, operation))
+            self._runtime.spawn(self._execute_in_batches(thread, operation))
 
-    async def _execute_in_real_time(self, thread: Thread, operation: _Operation | None) -> None:
+    async def _execute_in_batches(self, thread: Thread, operation: _Operation | None) -> None:
         """Execute the operation, and further ones for as long as the thread's next one is due at once."""
         runtime, recorder = self._runtime, self._recorder
         while operation is not None:

@@ -64,9 +64,6 @@ from splitbrain.harness.workloads.rate_and_worker_groups import Pace
 _SHORT_RECOVERY_LIMIT_S = 10.0
 """The recovery limit when the outcome cannot count against the cluster, for example because a fault was not undone."""
 
-_MIN_FINAL_ATTEMPTS = 10
-"""How many operation timeouts the final operations get on real nodes, however late the cluster became healthy."""
-
 _MIN_RETRY_INTERVAL_S = 0.1
 """The minimum time between attempts to read unserved keys. Without it, a cluster that refuses at once is flooded."""
 
@@ -104,6 +101,7 @@ class Session:
         self.leftovers: str | None = None
         """If teardown was incomplete, a hint on how to remove what it left behind."""
         self._issued = issued
+        self._policy = environment.policy
         self._workload = test.new_workload()
         self._exit_watch = ExitMonitor(environment)
         self._violation_watch = ViolationWatch(
@@ -151,12 +149,12 @@ class Session:
         await self.environment.sync_baseline()  # installers and initdb need not be crash-safe
         targets = Random(f"{self.test.seed}/targets")
         controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
-        if not self.environment.is_simulated:
+        if self._policy.watches_machines:
             node_status_samples.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
         with closing(Nemesis(self.environment, controller, self.recorder.record)) as injector:
             driver = self._create_driver(workers, injector)
             self.observations.began_ns = self.environment.now_ns()
-            if self.test.fail_fast and not self.environment.has_processes and self.observations.traces is not None:
+            if self.test.fail_fast and self._policy.watches_traces and self.observations.traces is not None:
                 self.environment.spawn(self._violation_watch.watch_traces(self.observations.traces))
             await self._test_cluster(cluster, driver, injector, faults)
         await self._collect_observations(workers)
@@ -191,13 +189,13 @@ class Session:
         Raises `EnvironmentFailure` if it does not form within the startup timeout.
         """
         cluster = Cluster(self.environment, self.system)
-        if self.environment.has_processes and self.observations.exit_policy.fails_on_signals:
+        if self._policy.watches_exits and self.observations.exit_policy.fails_on_signals:
             self.observations.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
         if problem := await cluster.form(self.test.timeouts.startup_timeout):
             raise EnvironmentFailure(problem)
-        if self.environment.has_processes:
+        if self._policy.watches_exits:
             self.environment.spawn(self._exit_watch.poll_forever())
-        if not self.environment.is_simulated:
+        if self._policy.watches_machines:
             self.environment.spawn(external_interference.watch_ports(self.environment))
             self.environment.spawn(external_interference.watch_layers(self.environment))
         return cluster
@@ -228,7 +226,7 @@ class Session:
             elif is_drawn or explicit_schedule.heals_before_lasting(test.schedule or ()):
                 # Other faults may leave no target, and together with a membership change it may cost the majority.
                 await self._end_faults(driver, transient)
-                is_timed = recorded is not None and self.environment.is_simulated  # the schedule includes the wait
+                is_timed = recorded is not None and self._policy.schedule_includes_waits
                 if not is_timed and not await self._wait_for_members(injector):
                     return
             await driver.drive(nemesis(recorded or at_random))
@@ -258,9 +256,9 @@ class Session:
         """
         observations, deadline_ns = self.observations, self._deadline_ns(limit_s)
         observations.unrecovered = await cluster.wait_healthy(limit_s)
-        if self.environment.has_processes:
+        if (attempts := self._policy.min_final_attempts) is not None:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
-            reserve_s = min(_MIN_FINAL_ATTEMPTS * self.test.operation_timeout_s, limit_s)
+            reserve_s = min(attempts * self.test.operation_timeout_s, limit_s)
             deadline_ns = 0 if observations.unrecovered else max(deadline_ns, self._deadline_ns(reserve_s))
         observations.unserved = await self._request_all_keys(driver, deadline_ns)
         if not (observations.unrecovered or observations.unserved):
@@ -284,8 +282,8 @@ class Session:
             await self._run_final_phase(cluster, driver, limit_s)
 
     async def _run_custom_checks(self) -> None:
-        """Run the adapter's checks, if it has any. They need nodes with logs and addresses."""
-        if self.observations.custom_checks and self.environment.has_processes:
+        """Run the adapter's checks, if it has any."""
+        if self.observations.custom_checks and self._policy.runs_custom_checks:
             self.observations.custom_checks = await run_custom_checks(
                 self.system, self.environment, self.recorder.events(), self.directory.path, self._has_recovered
             )
@@ -334,7 +332,7 @@ class Session:
 
     async def _collect_exits(self) -> None:
         """Record the exits of nodes, and the stall limit."""
-        if self.system.node_exit_is_failure or self.environment.has_processes:
+        if self.system.node_exit_is_failure or self._policy.watches_exits:
             await self._exit_watch.poll()
             self.observations.exits = [*self._exit_watch.exits]
         self.observations.stall_limit_s = self.system.stall_limit_s
@@ -346,7 +344,7 @@ class Session:
         """
         environment = self.environment
         await driver.drive(nemesis(random_schedule.final_generator(faults)))
-        if self.system.expected_exits and environment.has_processes:
+        if self.system.expected_exits and self._policy.watches_exits:
             await self._exit_watch.poll()
             last_exits = {node_exit.node: node_exit for node_exit in self._exit_watch.exits}
             is_expected = self.observations.exit_policy.is_expected
@@ -384,7 +382,7 @@ class Session:
 
         A slow system may not have answered yet when the first fault begins, and may be restarting ever since.
         """
-        if not self.environment.has_processes:
+        if self._policy.starts_instantly:
             return is_cluster_answering.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
 
@@ -399,13 +397,13 @@ class Session:
         """Return the names of the faults to inject once more after recovery.
 
         That is a restart, if the test has restarts. Clocks are skewed first if the test's schedule has that closing
-        fault or, without a schedule, if the test is simulated and has clock faults without parameters.
+        fault or, without a schedule, if it has clock faults without parameters and nodes restart before they end.
         """
         if self.test.schedule is not None:
             has_clocks = any(window.asked == ClockFault.closing for window in self.test.schedule)
-        else:  # real nodes take longer to boot than the clock fault lasts
+        else:
             is_unlimited = any(fault.fault is ClockFault and not fault.given for fault in faults)
-            has_clocks = not self.environment.has_processes and is_unlimited
+            has_clocks = self._policy.starts_instantly and is_unlimited
         if not any(fault.fault is RestartFault for fault in faults):
             return []
         return [ClockFault.name, RestartFault.name] if has_clocks else [RestartFault.name]
@@ -441,19 +439,19 @@ class Session:
     def _should_skip_faults(self) -> bool:
         """Return whether to skip randomly scheduled faults for now, because the cluster is not serving clients.
 
-        Real nodes may recover more slowly than faults arrive, and then the run tests nothing. On simulated nodes,
-        faults are skipped only under `--nemesis all`, which otherwise has no quiet periods. Without a quiet period, the
-        next fault would free a leader that has stopped committing before the stall check could detect it.
+        Faults that do not adapt are skipped only under `--nemesis all`, which otherwise has no quiet periods. Without
+        one, the next fault would free a leader that has stopped committing before the stall check could detect it.
         """
-        is_simulated = self.environment.is_simulated
+        is_adaptive = self._policy.adapts_faults
         is_nemesis_all = self.test.schedule is None and not all(spec.named for spec in self.test.nemesis)
-        if (is_simulated and not is_nemesis_all) or not (events := self.recorder.peek()):
+        if not (is_adaptive or is_nemesis_all) or not (events := self.recorder.peek()):
             return False
         now_ns = self.environment.now_ns()
-        # The last faults cannot wait, except in the overtime that real nodes get to restart.
-        waiting_limit_s = self.test.time_limit_s + (-1 if is_simulated else self.test.recovery_limit_s)
+        # The last faults cannot wait, except in the overtime of an adaptive schedule.
+        waiting_limit_s = self.test.time_limit_s + (self.test.recovery_limit_s if is_adaptive else -1)
         has_time = now_ns < events[0].time + waiting_limit_s * 1e9
-        return has_time and is_cluster_answering.is_down(events, now_ns, self._workload.reads if is_simulated else ())
+        ignored = () if self._policy.reads_show_recovery else self._workload.reads
+        return has_time and is_cluster_answering.is_down(events, now_ns, ignored)
 
     async def _select_faults(self) -> Sequence[RecurringFault]:
         """Return the test's faults that can be injected here, and record the others in `observations.skipped`.
@@ -534,7 +532,7 @@ class Session:
             return explicit_schedule.main_phase_generator(operations, recorded, limit_s)
         if not faults:
             return TimeLimit(limit_s, operations)
-        is_adaptive = not self.environment.is_simulated
+        is_adaptive = self._policy.adapts_faults
         combined = AnyOf((operations, nemesis(random_schedule.fault_generator(faults, limit_s, is_adaptive))))
         missing = frozenset(fault.fault.name for fault in faults)
         return random_schedule.UntilProved(limit_s, combined, missing, is_adaptive=is_adaptive)

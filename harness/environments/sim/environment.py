@@ -20,6 +20,7 @@ from splitbrain.harness.environments.base import (
     NodeObservation,
 )
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
+from splitbrain.harness.environments.policy import IN_PROCESS
 from splitbrain.harness.environments.sim.admin_connections import AdminConnections
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
@@ -46,6 +47,7 @@ class SimEnvironment(SimulatedEnvironment):
     """
 
     has_processes = False
+    policy = IN_PROCESS
     capabilities = frozenset(Capability) - {
         Capability.MEMORY,
         Capability.CPU_QUOTA,

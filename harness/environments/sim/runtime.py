@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from splitbrain.harness.environments.base import Runtime
+from splitbrain.harness.environments.policy import VIRTUAL_TIME
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 
 T = TypeVar("T")
@@ -15,6 +16,7 @@ class SimRuntime(Runtime):
     """A runtime on virtual time, in which sleeping takes no real time."""
 
     is_simulated = True
+    policy = VIRTUAL_TIME
 
     def __init__(self, loop: Loop) -> None:
         self._loop = loop

@@ -8,6 +8,7 @@ import json
 import pytest
 
 from splitbrain.checkers.history import NEMESIS
+from splitbrain.harness.environments.policy import VIRTUAL_TIME
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import AnyOf, Calls, Limit, Stagger, Template, TimeLimit, clients, nemesis, operations
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
@@ -18,7 +19,7 @@ from splitbrain.harness.run.interpreter_loop import Driver
 class Bare:
     """Only what a driver needs of an environment: time and tasks."""
 
-    is_simulated = True
+    policy = VIRTUAL_TIME
 
     def __init__(self):
         self.loop = Loop()

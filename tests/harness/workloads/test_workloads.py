@@ -23,6 +23,7 @@ from splitbrain.checkers import Budget, History, Verdict
 from splitbrain.harness.commands.check import check_command
 from splitbrain.harness.commands.check_flags import CheckFlags
 from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.policy import VIRTUAL_TIME
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.generator.interpreter import Interpreter
@@ -50,7 +51,7 @@ spec.loader.exec_module(server)
 class Bench:
     """Clients of objects in memory. Each request and each reply takes a while, and one in thirty gets lost."""
 
-    is_simulated = True
+    policy = VIRTUAL_TIME
 
     def __init__(self, objects, seed, *, only_registers=False):
         self.loop, self.random, self.objects = Loop(), Random(seed), objects
