@@ -48,12 +48,8 @@ class Profile(Struct, frozen=True):
     lasting: tuple[Choices, ...] = ()
 
 
-_MAX_LEASE_STEP_MS: Final = 15
-"""A lease ends 60 ms before any election can begin. Rounding to ticks takes up to 20 ms of that, and two steps may add
-up, since a clock steps back when its fault ends. For the same reason no wrong rate is safe: the error accumulates.
-"""
-
-_LEASE_CLOCKS: Final = tuple(f"clock:step={sign}{_MAX_LEASE_STEP_MS}ms:interval=2" for sign in ("", "-"))
+_LEASE_CLOCKS: Final = ("clock:step=15ms:interval=2", "clock:step=-15ms:interval=2")
+"""The largest clock faults that leases tolerate (`Raft.find_caveat`)."""
 
 _CLIENTS_PER_APPLIED_ENTRY: Final = 20
 """Drawn values of `apply_per_tick` are for this many clients. With more, the backlog would grow without bound."""
@@ -178,9 +174,3 @@ def describe_profile(swarm: Swarm, specs: Sequence[NemesisSpec]) -> str:
     """Return a line that names the profile and the faults whose options were drawn."""
     drawn = ", ".join(format_spec(spec) for spec in specs if spec.is_drawn)
     return f"this seed has the profile {swarm.profile}{drawn and f', with {drawn}'}"
-
-
-def may_break_leases(fault: str, request: Mapping[str, object]) -> bool:
-    """Return whether the requested fault may change a clock by more than the leases of the built-in Raft tolerate."""
-    step_ms = request.get("step")
-    return fault == ClockFault.name and not (isinstance(step_ms, int | float) and abs(step_ms) <= _MAX_LEASE_STEP_MS)

@@ -23,16 +23,18 @@ from splitbrain.harness.run.exit_monitor import Exit
 from splitbrain.harness.run.exit_policy import find_unexplained_exits, follows_corruption
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.log_patterns import check_log_patterns
-from splitbrain.harness.run.raft_invariant_check import add_lease_caveat, check_raft_invariants
+from splitbrain.harness.run.raft_invariant_check import check_raft_invariants
 from splitbrain.harness.run.recovery_check import check_recovery, excuse_corruption
 from splitbrain.harness.run.scenario_rounds import Round
 from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
-from splitbrain.harness.swarm import may_break_leases
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import HasCaveats
 from splitbrain.harness.test import Test
 
 _ALL_SKIPPED = Check(Verdict.UNKNOWN, "inconclusive: every fault that was requested had to be skipped")
+
+_SAFETY_CHECKS = ("linearizable", "invariants")
 
 
 class Results(msgspec.Struct, frozen=True):
@@ -104,8 +106,8 @@ def judge(
     }
     if any(map(observations.exit_policy.is_fatal_signal, exits)):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
-    if "reads=lease" in (test.tuning or "") and any(may_break_leases(f.name, f.asked) for f in recorded_faults(events)):
-        checks |= {name: add_lease_caveat(checks[name]) for name in ("linearizable", "invariants") if name in checks}
+    if caveat := _find_caveat(test, events):
+        checks |= {name: _add_caveat(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
     if observations.layer_failure is not None:
         checks = _withdraw_violations(checks, observations.layer_failure)
     checks |= _check_completeness(observations, checks)
@@ -142,6 +144,21 @@ def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]
     if observations.traces is None:
         return {}
     return {"invariants": check_raft_invariants(observations.traces, test.nodes, observations.origin)}
+
+
+def _find_caveat(test: Test, events: Sequence[Event]) -> str | None:
+    """Return the adapter's warning about the first fault that its system is not meant to tolerate, if any."""
+    system = SYSTEMS.find(test.system)
+    if not issubclass(system, HasCaveats):
+        return None
+    tuning = test.settings()
+    caveats = (system.find_caveat(tuning, fault.name, fault.asked) for fault in recorded_faults(events))
+    return next(filter(None, caveats), None)
+
+
+def _add_caveat(check: Check, caveat: str) -> Check:
+    is_invalid = check.verdict is Verdict.INVALID
+    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
 def _list_main_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:

@@ -5,10 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-import msgspec
-
 from splitbrain.checkers.raft.check_traces import check_invariants
-from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node, Origin
 from splitbrain.harness.run.check_outcome import Check, Failure, crashed_check, failed_check
 from splitbrain.harness.run.violation_records import broken_invariants
@@ -25,10 +22,3 @@ def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | 
     first = Failure(outcome.reason, outcome.render(), broken_invariants(outcome.violations))
     others = [Failure(f"{broken}.", "", broken_invariants([broken])) for broken in outcome.violations[1:]]
     return failed_check([first, *others])
-
-
-def add_lease_caveat(check: Check) -> Check:
-    """Append a warning to an invalid check: leases are unsafe under clock faults even in a correct system."""
-    caveat = "Leases and clock faults do not go together: even correct nodes may serve stale reads. Try reads=quorum."
-    is_invalid = check.verdict is Verdict.INVALID
-    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check

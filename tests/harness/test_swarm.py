@@ -18,6 +18,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.run.build_replay_test import build_replay_test
 from splitbrain.harness.run.replay_artefact import build_artefact, read_artefact
+from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.validate_test import validate_test
@@ -84,7 +85,7 @@ def test_explicit_settings_and_named_faults_win():
 def test_leases_never_meet_clock_faults_that_may_break_them():
     for test in [*define_all(), *define_all(tuning="random"), *define_all(tuning="reads=lease")]:
         has_leases = test.settings().get("reads") == "lease"
-        assert swarm.may_break_leases("clock", spec_of(test, "clock").given) != has_leases
+        assert (Raft.find_caveat({"reads": "lease"}, "clock", spec_of(test, "clock").given) is None) == has_leases
     assert not any("reads" in test.settings() for test in define_all("all,clock"))
 
 
