@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness.campaign.delete_generated_files import append_directory_if_emptied, list_run_files
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.shrink_in_simulator import save_shrunk_run
+from splitbrain.harness.shrink.simulator import save_shrunk_run
 from splitbrain.harness.report.diagram.stored_format import MAX_ROWS, read_diagram
 from splitbrain.harness.report.page.build_report import build_report
 from splitbrain.harness.run.build_and_run import run_test
