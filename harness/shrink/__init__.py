@@ -1,6 +1,7 @@
 """Shrink a failing run (`recorded_failure`) to a small test that violates the same rule.
 
-The modules here shrink in the simulator, and `real_nodes` shrinks on fresh clusters.
+`workflow.shrink` is the entry point. It calls `real_nodes`, which shrinks on fresh clusters, or `simulator`, which uses
+the other modules here. Both end in a `shrunk_run`, and neither prints anything.
 
     original_as_simulated_test -> search -> random_candidates, smaller_variants -> worker_pool -> attempt -> summary
 

@@ -1,6 +1,6 @@
 """Shrink a failure of real nodes to a short scenario that breaks the same rule.
 
-    read_recording -> initial_candidates -> search -> fresh_clusters -> measure_scenario
+    workflow: read_recording -> initial_candidates -> search -> fresh_clusters -> measure_scenario
 
 `initial_candidates` ranks the recorded faults by how close they were to the violations. `search` decides which
 `candidate` to try next; both are pure. `fresh_clusters` runs each attempt as an ordinary test on a new cluster, so that

@@ -13,12 +13,13 @@ import pytest
 
 from splitbrain.harness.campaign.delete_generated_files import append_directory_if_emptied, list_run_files
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.shrink.simulator import save_shrunk_run
+from splitbrain.harness.commands.shrink import write_shrunk_reports
 from splitbrain.harness.report.diagram.stored_format import MAX_ROWS, read_diagram
 from splitbrain.harness.report.page.build_report import build_report
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.replay_artefact import read_artefact
 from splitbrain.harness.shrink.attempt import Target
+from splitbrain.harness.shrink.simulator import save_shrunk_run
 from splitbrain.harness.shrink.summary_record import Size, Summary
 from splitbrain.harness.store import DIAGRAM, claim_directory
 from splitbrain.harness.stored_runs.saved_run import load_results
@@ -48,7 +49,9 @@ def save_as_shrunk(store, check, **options):
     summary = Summary(recorded_signature=signature, before=size, ended="done", runs=1, cpu_s=0, original=str(original))
     run = claim_directory(store, store / "test-shrunk" / "1")
     test = read_artefact(original).definition
-    return save_shrunk_run(summary, test, Target(signature), run, Terminal(False)), run.path
+    summary, shrunk = save_shrunk_run(summary, test, Target(signature), run, Terminal().say)
+    write_shrunk_reports(summary, shrunk, Terminal())
+    return summary, run.path
 
 
 def text_of(page):

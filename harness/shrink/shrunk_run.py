@@ -1,0 +1,42 @@
+"""The stored run in which both kinds of shrinking end."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.replay_command_line import replay_command
+from splitbrain.harness.run.failure_timeline import timeline
+from splitbrain.harness.run.judge import Results
+from splitbrain.harness.shrink.summary_record import SUMMARY, Summary
+from splitbrain.harness.store import RunDirectory, save
+from splitbrain.harness.stored_runs.saved_run import load_results
+from splitbrain.harness.test import Test
+
+
+class ShrunkRun(NamedTuple):
+    """The smallest failing test, and a run of it whose `results` have the failure `signature`."""
+
+    test: Test
+    directory: RunDirectory
+    results: Results
+    signature: Signature
+
+    def save_summary(self, summary: Summary) -> Summary:
+        """Complete the summary of the search with the details of this run, save it with the run, and return it."""
+        path, signature = self.directory.path, self.signature
+        summary = replace(
+            summary,
+            signature=signature,
+            reason=load_results(path).with_failure_first(signature).checks[signature.checker].reason,
+            seed=self.results.seed,
+            digest=self.results.digest,
+            run=str(path),
+            artefact=str(self.directory.artefact),
+            command=replay_command(str(path), self.test),
+            timeline=timeline(path, signature),
+        )
+        save(path / SUMMARY, summary)
+        return summary
