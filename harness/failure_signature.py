@@ -43,7 +43,7 @@ class Identity(msgspec.Struct, frozen=True):
     shape: str = ""
 
 
-class Failure(Protocol):
+class StoredFailure(Protocol):
     """A violation in the results of any version. Old results describe it only in text, and have no `identity`."""
 
     @property
@@ -55,16 +55,16 @@ class Failure(Protocol):
         """The long text of the violation, such as its counterexample."""
 
 
-class FailedCheck(Failure, Protocol):
+class FailedCheck(StoredFailure, Protocol):
     """The first violation that a check found, and the `others`. Results of earlier releases have no `legacy`."""
 
     @property
-    def others(self) -> Sequence[Failure]: ...
+    def others(self) -> Sequence[StoredFailure]: ...
     @property
     def legacy(self) -> Identity | None: ...
 
 
-def signature_of(checker: str, failure: Failure) -> Signature:
+def signature_of(checker: str, failure: StoredFailure) -> Signature:
     """Return the signature of a violation, or of the first violation of a failed check."""
     identity = failure.identity
     if identity is None:

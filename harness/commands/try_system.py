@@ -25,7 +25,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.build_and_run import ignore_proxies, settle_timeouts
-from splitbrain.harness.smoke_test.runner import Finding, Outcome, run_smoke_test
+from splitbrain.harness.smoke_test.runner import Finding, StepOutcome, run_smoke_test
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes
@@ -166,14 +166,14 @@ def _choose_environment(name: str, system: type[System]) -> str:
 def _choose_exit_code(findings: Sequence[Finding]) -> int:
     """Return the exit code: invalid if a step failed, else unknown if a step was skipped, else valid."""
     outcomes = {finding.outcome for finding in findings}
-    if Outcome.CHANGE in outcomes:
+    if StepOutcome.CHANGE in outcomes:
         return exit_codes.INVALID
-    return exit_codes.UNKNOWN if Outcome.UNTRIED in outcomes else exit_codes.VALID
+    return exit_codes.UNKNOWN if StepOutcome.UNTRIED in outcomes else exit_codes.VALID
 
 
 def _format_conclusion(findings: Sequence[Finding], run: str) -> str:
     """Return the last line of output: the failed or skipped steps, or the command to run next."""
-    for outcome, label in ((Outcome.CHANGE, "failed steps"), (Outcome.UNTRIED, "skipped steps")):
+    for outcome, label in ((StepOutcome.CHANGE, "failed steps"), (StepOutcome.UNTRIED, "skipped steps")):
         if steps := [finding.step for finding in findings if finding.outcome is outcome]:
             return f"{label}: {', '.join(steps)}"
     return f"all steps passed; to test with faults: {run}"

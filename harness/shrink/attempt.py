@@ -43,7 +43,7 @@ class Target(msgspec.Struct, frozen=True):
         return find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy)
 
 
-class Failure(msgspec.Struct, frozen=True):
+class Reproduction(msgspec.Struct, frozen=True):
     """A test that reproduces the failure. `explicit_test` is the same test with its faults and operations listed.
 
     `at_ns` is the time of the violation, and `leader` is the first leader. `caveat` says why correct nodes may not pass
@@ -72,7 +72,7 @@ class Failure(msgspec.Struct, frozen=True):
         return size.faults if self.test.simulates_programs else 0, weight, *details
 
 
-def try_candidate(target: Target, test: Test, hurry: bool = True) -> Failure | None:
+def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproduction | None:
     """Simulate the test, and return the failure if it reproduces the target.
 
     With `hurry`, the recovery limit is short, so a failure late in the recovery is missed. If the target recurs but the
@@ -96,7 +96,7 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Failure | N
     faults = max(len(test.schedule or ()), len(results.faults))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
     caveat = _find_caveat(test, results)
-    return Failure(test, explicit_test, size, at_ns, leader, caveat, measure_cpu_s(has_programs) - began_s)
+    return Reproduction(test, explicit_test, size, at_ns, leader, caveat, measure_cpu_s(has_programs) - began_s)
 
 
 def _shorten_recovery(test: Test) -> Test:

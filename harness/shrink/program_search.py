@@ -13,9 +13,9 @@ from itertools import count, islice
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.shrink import smaller_variants
-from splitbrain.harness.shrink.attempt import Failure
+from splitbrain.harness.shrink.attempt import Reproduction
 from splitbrain.harness.shrink.random_candidates import generate_program_candidate
-from splitbrain.harness.shrink.search import Search, Step
+from splitbrain.harness.shrink.search import SimulatorSearch, Step
 from splitbrain.harness.test import Test
 
 _FIRST_STAGE_SHARE = 0.65
@@ -31,7 +31,7 @@ _FINAL_RUNS = 3
 """The result is simulated to be stored, to check that it repeats, and for its diagram."""
 
 
-class ProgramSearch(Search):
+class ProgramSearch(SimulatorSearch):
     """A search whose `run` raises `UsageError` if the programs cannot be simulated at all."""
 
     _startup_s = 0.0
@@ -54,7 +54,7 @@ class ProgramSearch(Search):
                 share = _REDUCTION_SHARE if failure.size.faults > 1 else _STAGE_SHARE
                 self._reduce(failure, self._budget_s * share, seeds=round_number)
 
-    def _repeat_original(self) -> Failure | None:
+    def _repeat_original(self) -> Reproduction | None:
         self._start_stage(self._budget_s)
         self._reproduced = self._find_failure(self._original.repeats)
         return self._reproduced

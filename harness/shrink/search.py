@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.shrink import smaller_variants
-from splitbrain.harness.shrink.attempt import Failure, first_leader, try_candidate
+from splitbrain.harness.shrink.attempt import Reproduction, first_leader, try_candidate
 from splitbrain.harness.shrink.original_as_simulated_test import Original
 from splitbrain.harness.shrink.random_candidates import MIN_NODES, generate_candidate
 from splitbrain.harness.shrink.summary_record import Ending, Size, Summary
@@ -39,7 +39,7 @@ _FIRST_STAGE_S = 3.0
 _STAGE_GROWTH = 1.3
 _MAX_SEEDS = 200
 
-Step = Callable[[Failure], Iterable[Test]]
+Step = Callable[[Reproduction], Iterable[Test]]
 
 
 def _list_oversized_parts(size: Size) -> list[str]:
@@ -47,14 +47,14 @@ def _list_oversized_parts(size: Size) -> list[str]:
     return [f"{getattr(size, name)} {name}" for name, limit in _TARGET_SIZE.items() if getattr(size, name) > limit]
 
 
-class Search:
+class SimulatorSearch:
     """One shrinking search. `best` is always the smallest failure so far, so the search can be interrupted."""
 
     def __init__(
-        self, original: Original, simulators: WorkerPool, budget_s: float, report: Callable[[Search], None]
+        self, original: Original, simulators: WorkerPool, budget_s: float, report: Callable[[SimulatorSearch], None]
     ) -> None:
-        self.best: Failure | None = None
-        self._reproduced: Failure | None = None
+        self.best: Reproduction | None = None
+        self._reproduced: Reproduction | None = None
         self._is_minimal = False
         self._ended: Ending = "interrupted"
         self._pool = simulators
@@ -158,7 +158,7 @@ class Search:
 
     # -- reducing it
 
-    def _reduce(self, failure: Failure | None, seconds: float, seeds: int) -> None:
+    def _reduce(self, failure: Reproduction | None, seconds: float, seeds: int) -> None:
         """Apply each reduction step for as long as it helps, and repeat all steps until none does.
 
         Does this within a new stage of `seconds`, and leaves any improvement in `best`. `seeds` is the number of other
@@ -196,7 +196,7 @@ class Search:
     def _make_step(self, edit: Callable[[Test], Iterable[Test]], seeds: int = 0) -> Step:
         """Return a step that tries the edit's variants, and, if runs are cheap, again with `seeds` other seeds."""
 
-        def candidates(failure: Failure) -> Iterator[Test]:
+        def candidates(failure: Reproduction) -> Iterator[Test]:
             test = failure.explicit_test
             yield from edit(test)
             for seed in islice(self._find_seeds_led_by(failure.leader, test), seeds if _is_cheap(failure) else 0):
@@ -204,7 +204,7 @@ class Search:
 
         return candidates
 
-    def _remove_nodes(self, seeds: int, failure: Failure) -> Iterator[Test]:
+    def _remove_nodes(self, seeds: int, failure: Reproduction) -> Iterator[Test]:
         """Yield the failing test on smaller subsets of its nodes, also with other seeds.
 
         Yields nothing unless the test is cheap to run.
@@ -273,7 +273,7 @@ class Search:
         """Set the deadline to `seconds` of CPU time from now, but no later than the end of the search."""
         self._deadline_s = min(self._pool.cpu_s + seconds, self._search_s)
 
-    def _find_failure(self, tests: Iterable[Test], below: Failure | None = None) -> Failure | None:
+    def _find_failure(self, tests: Iterable[Test], below: Reproduction | None = None) -> Reproduction | None:
         """Run the tests that have not been tried, update `best`, and return the first failure smaller than `below`.
 
         Return None at the stage's deadline, or when the tests are exhausted.
@@ -295,13 +295,13 @@ class Search:
         self._tried.add(blake2b(msgspec.json.encode(test), digest_size=16).digest())
         return len(self._tried) > known
 
-    def _update_best(self, failure: Failure | None) -> None:
+    def _update_best(self, failure: Reproduction | None) -> None:
         """Make the failure the best one if it is smaller, and report progress."""
         if failure is not None and (self.best is None or failure.rank < self.best.rank):
             self.best = failure
         self._report(self)
 
 
-def _is_cheap(failure: Failure) -> bool:
+def _is_cheap(failure: Reproduction) -> bool:
     """Return whether the test has so few faults and operations that it is cheap to run with several seeds."""
     return failure.size.faults <= 6 and (failure.size.operations or 0) <= 400

@@ -16,7 +16,7 @@ from splitbrain.harness.run.failure_timeline import find_earlier_violations
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.original_as_simulated_test import Original
 from splitbrain.harness.shrink.program_search import ProgramSearch
-from splitbrain.harness.shrink.search import Search
+from splitbrain.harness.shrink.search import SimulatorSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary_record import Summary
 from splitbrain.harness.shrink.worker_pool import WorkerPool, measure_cpu_s
@@ -36,11 +36,11 @@ def run_search(original: Original, budget_s: float, jobs: int, status: Status) -
     has_programs = original.test.simulates_programs
     with WorkerPool(jobs, has_programs) as simulators, status(f"shrinking {original.target.signature}") as show:
 
-        def report(search: Search) -> None:
+        def report(search: SimulatorSearch) -> None:
             state = original.size.format_change(search.best.size) if search.best else "reproducing it in the simulator"
             show(f"{simulators.cpu_s:.0f} of {budget_s:g} s: {state}")
 
-        search = (ProgramSearch if has_programs else Search)(original, simulators, budget_s, report)
+        search = (ProgramSearch if has_programs else SimulatorSearch)(original, simulators, budget_s, report)
         with suppress(KeyboardInterrupt):
             search.run()
     return search.summary(), search.best.test if search.best else None

@@ -31,7 +31,7 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
 
-class Outcome(StrEnum):
+class StepOutcome(StrEnum):
     """The outcome of a step. The values are those of `--json`."""
 
     RIGHT = "right"
@@ -49,7 +49,7 @@ class Finding(msgspec.Struct, frozen=True):
     """The outcome of a step, with a sentence that says what passed, what to fix, or why the step was skipped."""
 
     step: str
-    outcome: Outcome
+    outcome: StepOutcome
     sentence: str
 
 
@@ -133,18 +133,18 @@ class SmokeTest(Session):
         If the step fails and a node has exited, the finding describes that exit instead.
         """
         failed_needs = [
-            need for need in step.needs if need in self.results and self.results[need].outcome is not Outcome.RIGHT
+            need for need in step.needs if need in self.results and self.results[need].outcome is not StepOutcome.RIGHT
         ]
         if failed_needs:
-            return Finding(step.name, Outcome.UNTRIED, f"`{failed_needs[0]}` must pass first")
+            return Finding(step.name, StepOutcome.UNTRIED, f"`{failed_needs[0]}` must pass first")
         try:
-            return Finding(step.name, Outcome.RIGHT, await step.run(fixture))
+            return Finding(step.name, StepOutcome.RIGHT, await step.run(fixture))
         except StepFailed as failure:
-            return Finding(step.name, Outcome.CHANGE, await self._describe_node_exit(step, fixture) or str(failure))
+            return Finding(step.name, StepOutcome.CHANGE, await self._describe_node_exit(step, fixture) or str(failure))
         except StepSkipped as reason:
-            return Finding(step.name, Outcome.UNTRIED, str(reason))
+            return Finding(step.name, StepOutcome.UNTRIED, str(reason))
         except NotApplicable as reason:
-            return Finding(step.name, Outcome.ABSENT, str(reason))
+            return Finding(step.name, StepOutcome.ABSENT, str(reason))
 
     async def _describe_node_exit(self, step: Step, fixture: Fixture) -> str | None:
         """If a node has exited, describe that, since it is the likely cause of the step's failure.
@@ -186,7 +186,7 @@ def run_smoke_test(
     except CannotSimulate:
         raise
     except (BrokenClients, UsageError) as error:
-        smoke_test.record(Finding(smoke_test.current_step.name, Outcome.CHANGE, str(error)))
+        smoke_test.record(Finding(smoke_test.current_step.name, StepOutcome.CHANGE, str(error)))
     except KeyboardInterrupt:
         if smoke_test.leftovers is not None:
             raise Interrupted(f"some processes may still be running: {smoke_test.leftovers}") from None

@@ -17,7 +17,7 @@ from splitbrain.harness.run.replay_artefact import first_signature
 from splitbrain.harness.run.scenario_rounds import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
-from splitbrain.harness.shrink.real_nodes.search import Outcome
+from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.test import MAX_SEED, Test
 from splitbrain.harness.validate_test import validate_test
@@ -41,7 +41,7 @@ class FreshClusters:
         self._notices: set[str] = set()
         self._has_formed_any = False
 
-    def attempt(self, candidate: Candidate, time_limit_s: float) -> Outcome:
+    def attempt(self, candidate: Candidate, time_limit_s: float) -> AttemptOutcome:
         """Run the candidate for the search. A smaller cluster may be impossible, and any may fail to start by chance.
 
         Raises `EnvironmentFailure` or `UsageError` if the recorded cluster cannot be started, and none has been yet.
@@ -54,14 +54,14 @@ class FreshClusters:
             if is_hopeless:
                 raise
             self._say(f"{candidate}: not possible: {error}")
-            return Outcome(False, 0.0, time.monotonic() - began_s, has_formed=False)
+            return AttemptOutcome(False, 0.0, time.monotonic() - began_s, has_formed=False)
         has_formed = results.began_ns is not None
         if is_hopeless and not has_formed:
             raise EnvironmentFailure(results.reason)
         self._has_formed_any |= has_formed
         has_failed, rounds_s = self._target.find_in(results) is not None, measure_rounds(results.rounds or ())
         is_conclusive = results.verdict is not Verdict.UNKNOWN
-        return Outcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive)
+        return AttemptOutcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive)
 
     def run(self, candidate: Candidate, test: Test, time_limit_s: float) -> Results:
         """Run `test` with the candidate's scenario and a new seed, say what happened, and return the results."""

@@ -11,7 +11,7 @@ from splitbrain.harness.run.scenario_rounds import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
-from splitbrain.harness.shrink.real_nodes.search import Search
+from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
 from splitbrain.harness.shrink.summary_record import Measurement
 from splitbrain.harness.test import Test
 
@@ -19,12 +19,12 @@ MIN_TIME_LIMIT_S = 20.0
 """The time limit of a shrunk scenario. A correct system has to withstand it for that long."""
 
 
-def choose_time_limit(search: Search) -> float:
+def choose_time_limit(search: ScenarioSearch) -> float:
     """Return the time limit of the result: more than its attempts had, so that it fails even more reliably."""
     return max(MIN_TIME_LIMIT_S, 2 * search.time_limit_s)
 
 
-def run_measurements(best: Candidate, test: Test, search: Search, clusters: FreshClusters) -> Iterator[Results]:
+def run_measurements(best: Candidate, test: Test, search: ScenarioSearch, clusters: FreshClusters) -> Iterator[Results]:
     """Yield the results of the candidate on fresh clusters.
 
     Their number is fixed in advance, even if they then take longer than expected. Failing runs are shorter than others,

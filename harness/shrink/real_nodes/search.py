@@ -29,7 +29,7 @@ _MAX_MEASUREMENTS = 10
 _MIN_MEASUREMENTS = 3
 
 
-class Outcome(NamedTuple):
+class AttemptOutcome(NamedTuple):
     """One attempt. `rounds_s` is the time of its rounds, and `wall_s` includes starting and removing the cluster."""
 
     has_failed: bool
@@ -39,7 +39,7 @@ class Outcome(NamedTuple):
     is_conclusive: bool = True
 
 
-Attempt = Callable[[Candidate, float], Outcome]
+Attempt = Callable[[Candidate, float], AttemptOutcome]
 """Runs a candidate on a fresh cluster, with that time limit for its rounds."""
 
 
@@ -55,7 +55,7 @@ class _OutOfTimeError(Exception):
     """The next attempt would leave too little time to measure the result."""
 
 
-class Search:
+class ScenarioSearch:
     """One search within `budget_s`, of which it leaves a part for measuring the result."""
 
     def __init__(self, candidates: Sequence[Candidate], attempt: Attempt, budget_s: float) -> None:
@@ -162,10 +162,10 @@ class Search:
     def _fails_in_a_row(self, candidate: Candidate, times: int) -> bool:
         return all(self._try(candidate).has_failed for _ in range(times))
 
-    def _try(self, candidate: Candidate) -> Outcome:
+    def _try(self, candidate: Candidate) -> AttemptOutcome:
         """Run one attempt and count it. Raises `_OutOfTimeError`."""
         if candidate.nodes in self.impossible_sizes:
-            return Outcome(False, 0.0, 0.0, has_formed=False)
+            return AttemptOutcome(False, 0.0, 0.0, has_formed=False)
         if not self._can_afford(candidate):
             raise _OutOfTimeError
         outcome, score = self._attempt(candidate, self.time_limit_s), self.scores[candidate]

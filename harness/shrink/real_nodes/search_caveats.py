@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
-from splitbrain.harness.shrink.real_nodes.search import Search
+from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
 
-def list_notes(test: Test, search: Search, clusters: FreshClusters) -> list[str]:
+def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> list[str]:
     """Return the limits of what the search has shown."""
     notes, best = [], search.best
     if not (workload := WORKLOADS.find(test.workload)).is_repeatable:

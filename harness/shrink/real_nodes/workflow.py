@@ -22,7 +22,7 @@ from splitbrain.harness.shrink.real_nodes.measure_scenario import (
     summarize_measurements,
 )
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
-from splitbrain.harness.shrink.real_nodes.search import Search
+from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
 from splitbrain.harness.shrink.real_nodes.search_caveats import list_notes
 from splitbrain.harness.shrink.recorded_failure import RecordedFailure
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
@@ -52,7 +52,7 @@ def shrink_to_scenario(
     with tempfile.TemporaryDirectory(prefix="splitbrain-shrink-", ignore_cleanup_errors=True) as scratch:
         clusters = FreshClusters(test, target, Path(scratch), began_s + wall_s, say_with_time)
         candidates = list_candidates(read_recording(test, failure.artefact.schedule, failure.run, target))
-        search = Search(candidates, clusters.attempt, began_s + wall_s - time.monotonic())
+        search = ScenarioSearch(candidates, clusters.attempt, began_s + wall_s - time.monotonic())
         measured, is_interrupted = list[Results](), False
         try:
             search.run()

@@ -21,7 +21,7 @@ from splitbrain.harness.run.replay_artefact import build_artefact
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
 from splitbrain.harness.shrink.real_nodes.initial_candidates import Recording, list_candidates
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
-from splitbrain.harness.shrink.real_nodes.search import Outcome, Search
+from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
 from splitbrain.harness.store import save
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.validate_test import validate_test
@@ -145,9 +145,9 @@ def search_for(fails, budget_s=600, recording=RECORDING, min_nodes=1):
             rounds, has_failed = rounds + 1, random.random() < fails(candidate)
         has_formed, seconds = candidate.nodes >= min_nodes, rounds * candidate.seconds
         spent.append(seconds + 2)
-        return Outcome(has_failed and has_formed, seconds, spent[-1], has_formed)
+        return AttemptOutcome(has_failed and has_formed, seconds, spent[-1], has_formed)
 
-    search = Search(list_candidates(recording), attempt, budget_s)
+    search = ScenarioSearch(list_candidates(recording), attempt, budget_s)
     search.run()
     return search, sum(spent)
 
@@ -191,9 +191,9 @@ def test_a_cluster_that_fails_to_start_by_chance_does_not_rule_out_its_size():
 
     def attempt(candidate, time_limit_s):
         has_formed = next(numbers) != 1
-        return Outcome(has_formed and "kill" in names(candidate) and candidate.nodes >= 3, 1, 2, has_formed)
+        return AttemptOutcome(has_formed and "kill" in names(candidate) and candidate.nodes >= 3, 1, 2, has_formed)
 
-    search = Search(list_candidates(RECORDING), attempt, 600)
+    search = ScenarioSearch(list_candidates(RECORDING), attempt, 600)
     search.run()
     assert (search.reliable.nodes, search.impossible_sizes) == (3, set())
 

@@ -24,7 +24,7 @@ from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, try_candidate
 from splitbrain.harness.shrink.original_as_simulated_test import to_original
 from splitbrain.harness.shrink.recorded_failure import read_failure
-from splitbrain.harness.shrink.search import Search
+from splitbrain.harness.shrink.search import SimulatorSearch
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save
 from splitbrain.harness.testing.define_from_keywords import define_case
@@ -100,7 +100,7 @@ def test_an_interruption_keeps_the_best_so_far(failed, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(Search, "_generate_candidates", interrupt)
+    monkeypatch.setattr(SimulatorSearch, "_generate_candidates", interrupt)
     before = multiprocessing.active_children()
     code, found = shrink(failed.directory)
     assert (code, found["ended"], found["minimal"]) == (130, "interrupted", False)
@@ -147,7 +147,7 @@ def test_a_fault_is_not_shown_to_be_needed_by_a_candidate_that_crashes(failed, m
     original = to_original(read_failure(failed.directory))
     monkeypatch.setattr(smaller_variants, "without_each_fault", lambda test: [None])
     with WorkerPool(1) as simulators:
-        search = Search(original, simulators, 600, lambda search: None)
+        search = SimulatorSearch(original, simulators, 600, lambda search: None)
         search.best = try_candidate(original.target, original.test)
         search._make_minimal()
     assert (len(simulators.problems), search.summary().minimal) == (1, False)
