@@ -3,8 +3,11 @@
 OUT_OF_MEMORY = "out of memory"
 
 _OUT_OF_MEMORY_MESSAGES = (
-    *("MemoryError", "Cannot allocate memory", "cannot allocate", "bad_alloc"),
-    *("failed to map segment", "LLVM ERROR: out of memory"),
+    "MemoryError",
+    "Cannot allocate memory",
+    "cannot allocate",
+    "bad_alloc",
+    "failed to map segment",
 )
 
 
