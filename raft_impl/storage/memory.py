@@ -113,10 +113,6 @@ class MemoryFiles:
             lost += _lose_pages(content, rng, tear)
         return lost
 
-    def flip_bit(self, name: str, bit: int) -> None:
-        """Corrupt a stored byte, as a failing medium does."""
-        self._contents[name].data[bit // 8] ^= 1 << (bit % 8)
-
 
 def _lose_pages(content: _Content, rng: random.Random, tear: bool) -> int:
     """Let each unsynced page survive whole, in part or not at all; return the number of bytes lost."""

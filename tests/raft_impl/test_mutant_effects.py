@@ -30,6 +30,7 @@ from splitbrain.raft_impl.types import (
     VoteReply,
     Write,
 )
+from support.bit_rot import flip_bit
 
 NAMES = ("n1", "n2", "n3")
 FIRST = "wal-00000000.log"
@@ -153,7 +154,7 @@ def damage_to_synced_records_is_accepted(parts):
     for index in (1, 2):
         wal.append(HardState(1), [Entry(1, index, b"x" * 50)])
         wal.sync_target()()
-    files.flip_bit(FIRST, 8 * 60)
+    flip_bit(files, FIRST, 8 * 60)
     try:
         return len(parts.wal(files, "n1").recovered.entries) < 2
     except CorruptLogError:

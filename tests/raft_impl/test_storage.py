@@ -14,6 +14,7 @@ from splitbrain.raft_impl.storage.memory import PAGE_BYTES, MemoryFiles
 from splitbrain.raft_impl.storage.records import CorruptLogError
 from splitbrain.raft_impl.storage.wal import Wal
 from splitbrain.raft_impl.types import Configuration, Entry, HardState, Snapshot, State
+from support.bit_rot import flip_bit
 
 FIRST = "wal-00000000.log"
 
@@ -105,7 +106,7 @@ def test_a_flipped_bit_is_never_read_as_another_log(seed, position):
         reference.append(*batch)
         wal.sync_target()()
     name = rng.choice(files.names())
-    files.flip_bit(name, int(position * len(files.read(name)) * 8))
+    flip_bit(files, name, int(position * len(files.read(name)) * 8))
     try:
         recovered = open_wal(files).recovered
     except CorruptLogError:
@@ -138,7 +139,7 @@ def test_a_write_that_was_torn_at_any_byte_is_cut_off_before_anything_follows_it
 
 def test_damage_to_synced_records_refuses_to_start():
     files = written()
-    files.flip_bit(FIRST, 8 * 60)
+    flip_bit(files, FIRST, 8 * 60)
     with pytest.raises(CorruptLogError, match=r"wal-00000000.log at byte \d+: a bad record, although .* durable up to"):
         open_wal(files)
 
@@ -228,7 +229,7 @@ def test_marks_become_durable_now_and_then_and_stay_few():
     files = written(batches=2 * DURABLE_EVERY, segment_bytes=10**6)
     assert len(files.read("synced")) < 30 * DURABLE_EVERY
     files.power_loss(random.Random(1), tear=False)
-    files.flip_bit(FIRST, 8 * 60)
+    flip_bit(files, FIRST, 8 * 60)
     with pytest.raises(CorruptLogError, match="durable up to byte"):
         open_wal(files)
 
@@ -346,7 +347,7 @@ def test_a_damaged_or_missing_snapshot_refuses_to_start(damage):
     wal.sync_target(snapshot_at(28, 28))()
     wal.trim(28)
     if damage == "flipped":
-        files.flip_bit("snapshot", 200)
+        flip_bit(files, "snapshot", 200)
     else:
         files.remove("snapshot")
     with pytest.raises(
