@@ -45,7 +45,8 @@ def define(
     A mixed rate and the profile of `--nemesis all` are drawn from the seed. A `schedule` or a `scenario` replaces the
     faults of the options. Imports any user code that the options name.
     """
-    if errors := options.find_option_problems(msgspec.structs.asdict(test_options), test_options.env):
+    values = msgspec.structs.asdict(test_options)
+    if errors := options.find_option_problems(values, test_options.env):
         raise UsageError("; ".join([*errors, *find_seed_problems(seed)]))
     workload = test_options.workload or SYSTEMS.find(test_options.system).workloads[0]
     promised = SYSTEMS.find(test_options.system).promised_consistency
@@ -66,9 +67,8 @@ def define(
         seed=seed,
         writers=MIN_WRITERS,
         consistency="eventual" if is_eventual else UNSET,
-        drop_data=test_options.drop_data or UNSET,
-        fail_fast=test_options.fail_fast or UNSET,
-        **{name: getattr(test_options, name) for name in Settings.__struct_fields__},
+        **{name: values[name] for name in Settings.__struct_fields__},
+        **{name: values[name] for name in options.OPTIONAL_SETTINGS if not options.is_omitted(name, values[name])},
     )
     test = _apply_timeout_options(test, test_options)
     test = test if scenario is None else with_scenario(test, scenario)

@@ -1,17 +1,20 @@
 """The options of a test. Command-line flags, plan keys, pytest markers and validation are all derived from this table.
 
-To add an option, add a field to `Settings` and read it from the `Test` where it is needed.
+To add an option, add a line to `OptionalSettings` and read it from the `Test` where it is needed. To add a timeout that
+an adapter may set too, add a line to `Timeouts` and the attribute to `System`. Either is then stored with tests and
+campaigns, and appears in the command that repeats a run.
 """
 
 from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from types import NoneType
-from typing import Annotated, Final, get_args, get_origin
+from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
 
 import msgspec
+from msgspec import UnsetType
 from msgspec.structs import replace
 
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
@@ -21,6 +24,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.untrusted_files import CodeName, Word
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -185,7 +189,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     ] = "node"
     base_image: Annotated[str | None, Option("The base image for node images", environments=("docker",))] = None
     subnet: Annotated[
-        str | None, Option("The network of the nodes, such as 10.213.7.0/24", environments=("docker",))
+        str | None,
+        Option("The network of the nodes, such as 10.213.7.0/24", environments=("docker",)),
     ] = None
     hosts: Annotated[
         str | None,
@@ -199,6 +204,58 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def tested(self) -> str:
         """A description of the system under test, such as `the built-in Raft with bug Q1`."""
         return describe_system(self.system, self.mutant)
+
+
+class OptionalSettings:
+    """The options that a `Test` stores only if they are given, so that earlier releases can replay all other tests.
+
+    Help texts and plans list them in this order, and tests and cells store them in alphabetical order.
+    """
+
+    __slots__ = ()
+
+    fail_fast: Annotated[
+        bool | UnsetType,
+        Option("Stop the workload at the first violation, then heal the faults, do the final reads and check as usual"),
+    ]
+    drop_data: Annotated[
+        bool | UnsetType, Option("Delete the nodes' data directories after the run; their logs are kept")
+    ]
+
+
+Fields = Mapping[str, tuple[object, object]]
+"""The type and the default of each field of a class, by name."""
+
+
+def declare(namespace: dict[str, Any], fields: Fields) -> None:
+    """Add fields to the class whose body passes its `vars()`, as if they were written in place of the call.
+
+    Inherited fields would come first, which would change the order of stored records and of help texts.
+    """
+    for name, (annotation, default) in fields.items():
+        namespace["__annotations__"][name], namespace[name] = annotation, default
+
+
+def _find_scalar_type(annotation: object) -> type:
+    """Return the class of the values: `str` of `Word | None`."""
+    if get_origin(annotation) is Annotated:
+        return _find_scalar_type(get_args(annotation)[0])
+    members = [member for member in get_args(annotation) if member is not NoneType]
+    return _find_scalar_type(members[0]) if members else annotation  # type: ignore[return-value]  # what is left is a class
+
+
+def _derive_fields() -> Iterator[tuple[str, tuple[object, object]]]:
+    """Yield a field of `Options` for each timeout and optional setting. It is None or False unless it is given."""
+    for name, hint in get_type_hints(Timeouts, include_extras=True).items():
+        text = f"{get_args(hint)[1]}; by default {getattr(DEFAULT_TIMEOUTS, name):g}, or as the adapter sets"
+        yield name, (Annotated[float | None, Option(text)], None)
+    for name, hint in get_type_hints(OptionalSettings, include_extras=True).items():
+        kind, option = _find_scalar_type(hint), get_args(hint)[-1]
+        yield name, (Annotated[bool, option], False) if kind is bool else (Annotated[kind | None, option], None)
+
+
+DERIVED_FIELDS: Final[Fields] = dict(_derive_fields())
+OPTIONAL_SETTINGS: Final = tuple(OptionalSettings.__annotations__)
 
 
 class Options(Settings, frozen=True, kw_only=True):
@@ -254,28 +311,7 @@ class Options(Settings, frozen=True, kw_only=True):
         ),
     ] = 5.0
     time_limit: Annotated[float, Option("Seconds of operations and faults", maximum=MAX_SECONDS)] = 30.0
-    operation_timeout: Annotated[
-        float | None, Option("Seconds that one operation may take; by default 1, or as the adapter sets")
-    ] = None
-    startup_timeout: Annotated[
-        float | None, Option("Seconds that the cluster may take to start; by default 60, or as the adapter sets")
-    ] = None
-    recovery_timeout: Annotated[
-        float | None,
-        Option("Seconds that the cluster may take to recover from faults; by default 60, or as the adapter sets"),
-    ] = None
-    status_timeout: Annotated[
-        float | None,
-        Option("Seconds that a node may take to report its status; by default 0.5, or as the adapter sets"),
-    ] = None
-    close_timeout: Annotated[
-        float | None, Option("Seconds that the clients may take to close; by default 2, or as the adapter sets")
-    ] = None
-    fail_fast: Annotated[
-        bool,
-        Option("Stop the workload at the first violation, then heal the faults, do the final reads and check as usual"),
-    ] = False
-    drop_data: Annotated[bool, Option("Delete the nodes' data directories after the run; their logs are kept")] = False
+    declare(vars(), DERIVED_FIELDS)
 
 
 def describe_system(system: str, mutant: str | None) -> str:
@@ -295,16 +331,13 @@ def _build_option_table() -> dict[str, Option]:
     return rows
 
 
-def _find_scalar_type(annotation: object) -> type:
-    """Return the class of the values: `str` of `Word | None`."""
-    if get_origin(annotation) is Annotated:
-        return _find_scalar_type(get_args(annotation)[0])
-    members = [member for member in get_args(annotation) if member is not NoneType]
-    return _find_scalar_type(members[0]) if members else annotation  # type: ignore[return-value]  # what is left is a class
-
-
 OPTIONS: Final[Mapping[str, Option]] = _build_option_table()
 """The table, by name."""
+
+PLAN_KEYS: Final[Mapping[str, str]] = {
+    name: f"{name}_s" if name in Timeouts._fields else name for name in DERIVED_FIELDS if not OPTIONS[name].axis
+}
+"""The keys with which a plan gives the timeouts and optional settings one value for all of its runs, by option."""
 
 
 def is_omitted(name: str, value: object) -> bool:

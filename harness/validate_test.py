@@ -27,7 +27,14 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.options import MAX_SECONDS, MIN_INTERVAL_S
 from splitbrain.harness.replay_command_line import user_code_flags
 from splitbrain.harness.systems import SYSTEMS, can_simulate
-from splitbrain.harness.test import MAX_SEED, MIN_NODES_FOR_LASTING_FAULT, Test, collect_plain_options, summarize_faults
+from splitbrain.harness.test import (
+    MAX_SEED,
+    MIN_NODES_FOR_LASTING_FAULT,
+    TIMEOUT_FIELDS,
+    Test,
+    collect_plain_options,
+    summarize_faults,
+)
 from splitbrain.harness.workloads import WORKLOADS, is_served
 from splitbrain.harness.workloads.rate_and_worker_groups import MIN_WRITERS
 
@@ -108,10 +115,7 @@ def _find_support_problems(test: Test) -> list[str]:
 
 def _find_number_problems(test: Test) -> list[str]:
     """Validate the numeric fields that are not plain copies of an option, and return the error messages."""
-    names = (
-        *("operation_timeout_s", "startup_timeout_s", "recovery_limit_s"),
-        *("status_timeout_s", "close_timeout_s", "check_limit_s"),
-    )
+    names = (*TIMEOUT_FIELDS.values(), "check_limit_s")
     values = {name: value for name in names if (value := getattr(test, name)) is not UNSET}
     out_of_range = [(name, value) for name, value in values.items() if not 0 < value <= MAX_SECONDS]
     errors = [f"{name} {value:g}: must be greater than 0 and at most {MAX_SECONDS:g}" for name, value in out_of_range]

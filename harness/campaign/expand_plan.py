@@ -9,9 +9,8 @@ from typing import Any
 
 from splitbrain.harness.campaign.plan_schema import NONE, Plan
 from splitbrain.harness.environments.node_names_from_hosts import EXISTING_HOST_ENVIRONMENTS
-from splitbrain.harness.options import OPTIONS
+from splitbrain.harness.options import OPTIONS, PLAN_KEYS
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell, Job
-from splitbrain.harness.systems.timeouts import Timeouts
 
 _SEED_BITS = 31
 
@@ -29,20 +28,15 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
     A simulated cell gets the plan's `sim_rate` if the axis `rate` is at its default.
     """
     env = values["env"]
+    shared = {name: getattr(plan, key) for name, key in PLAN_KEYS.items()}
     options = {
         name: value
-        for name, value in {**values, "hosts": plan.hosts}.items()
+        for name, value in {**values, **shared, "hosts": plan.hosts, "time_limit": plan.time_limit_s}.items()
         if env in (OPTIONS[name].environments or (env,)) and not (value == NONE and OPTIONS[name].default is None)
     }
     if env == "sim" and plan.sim_rate is not None and plan.axes.rate == [OPTIONS["rate"].default]:
         options["rate"] = plan.sim_rate
-    return Cell(
-        **{**options, "nodes": None if env in EXISTING_HOST_ENVIRONMENTS else values["nodes"]},
-        **{name: getattr(plan, f"{name}_s") for name in Timeouts._fields},
-        time_limit=plan.time_limit_s,
-        fail_fast=plan.fail_fast,
-        drop_data=plan.drop_data,
-    )
+    return Cell(**{**options, "nodes": None if env in EXISTING_HOST_ENVIRONMENTS else values["nodes"]})
 
 
 def expand_seeds(plan: Plan, random: Random) -> list[int]:

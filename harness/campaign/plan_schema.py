@@ -38,12 +38,15 @@ from splitbrain.harness.options import (
     MAX_SECONDS,
     MIXED_RATES,
     OPTIONS,
+    PLAN_KEYS,
     Option,
     Options,
+    declare,
     join_alternatives,
     parse_number_or_word,
 )
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.timeouts import Timeouts
 from splitbrain.harness.test import MAX_SEED
 from splitbrain.harness.validate_test import MAX_OPERATIONS
 
@@ -154,7 +157,7 @@ class _StrictModel(BaseModel):
         return value
 
 
-def _build_value_type(option: Option) -> object:
+def _build_value_type(option: Option) -> Any:  # noqa: ANN401 - a type that is made at run time
     """Return the type of one value of an option."""
     if option.word is not None:
         return Annotated[float | str, BeforeValidator(parse_number_or_word), _OptionValidator(option)]
@@ -166,6 +169,14 @@ def _build_axis_field(option: Option) -> tuple[object, list[object]]:
     if option.default is None:
         option = replace(option, choices=(NONE, *option.choices) if option.choices else (), default=NONE)
     return Annotated[list[_build_value_type(option)], *_AXIS_ANNOTATIONS], [option.default]  # type: ignore[misc]
+
+
+def _build_key_field(option: Option) -> tuple[object, object]:
+    """Return the type and the default of a key that sets an option for all runs."""
+    if option.kind is bool:
+        return StrictBool, False
+    kind = Duration if option.name in Timeouts._fields else _build_value_type(option)
+    return kind | None, None
 
 
 _AXIS_FIELDS: dict[str, Any] = {
@@ -314,16 +325,7 @@ class Plan(_StrictModel):
     sim_rate: Literal["mixed"] | None = None
     """The rate of simulated cells, while `axes.rate` is at its default."""
     time_limit_s: Duration = Options().time_limit
-    operation_timeout_s: Duration | None = None
-    """This timeout and the following four override the attributes of the same name in the adapter."""
-    startup_timeout_s: Duration | None = None
-    recovery_timeout_s: Duration | None = None
-    status_timeout_s: Duration | None = None
-    close_timeout_s: Duration | None = None
-    fail_fast: StrictBool = False
-    """Whether to end the main phase of a run as soon as a violation is visible."""
-    drop_data: StrictBool = False
-    """Whether to delete the nodes' data directories after each run."""
+    declare(vars(), {key: _build_key_field(OPTIONS[name]) for name, key in PLAN_KEYS.items()})
     budget: Budget = Budget()
     limits: Limits = Limits()
     jobs: Annotated[int, Field(gt=0, le=10_000)] = 1

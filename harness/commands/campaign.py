@@ -24,14 +24,14 @@ from splitbrain.harness.commands.console.flags_from_option_table import (
     axis_parameters,
     build_dataclass,
     dataclass_parameters,
+    option_fields,
     with_parameters,
 )
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.gate_options_and_runner import GateOptions, GateRunner, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
-from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.systems.timeouts import Timeouts
+from splitbrain.harness.options import PLAN_KEYS, declare, is_omitted
 from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
@@ -51,13 +51,7 @@ class PlanOptions:
         Flag(help="Seeds for each combination: a count (100), a range (1..100), or new random seeds (fresh:20)."),
     ] = None
     time_limit: Annotated[float | None, Flag(help="Seconds of operations and faults in each run.")] = None
-    operation_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['operation_timeout'].help}.")] = None
-    startup_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['startup_timeout'].help}.")] = None
-    recovery_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['recovery_timeout'].help}.")] = None
-    status_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['status_timeout'].help}.")] = None
-    close_timeout: Annotated[float | None, Flag(help=f"{OPTIONS['close_timeout'].help}.")] = None
-    fail_fast: Annotated[bool, Flag("--fail-fast", help=f"{OPTIONS['fail_fast'].help}.")] = False
-    drop_data: Annotated[bool, Flag("--drop-data", help=f"{OPTIONS['drop_data'].help}.")] = False
+    declare(vars(), option_fields(PLAN_KEYS))
     jobs: Annotated[int | None, Flag(help="Number of simultaneous runs.")] = None
     wall: Annotated[float | None, Flag(help="Start no more runs after this many seconds.")] = None
     runs: Annotated[int | None, Flag(help="Start at most this many runs.")] = None
@@ -95,9 +89,7 @@ class PlanOptions:
             hosts=self.hosts,
             seeds=None if self.seeds is None else parse_seeds(self.seeds),
             time_limit_s=self.time_limit,
-            **{f"{name}_s": getattr(self, name) for name in Timeouts._fields},
-            fail_fast=self.fail_fast or None,
-            drop_data=self.drop_data or None,
+            **{key: value for name, key in PLAN_KEYS.items() if not is_omitted(name, value := getattr(self, name))},
             jobs=self.jobs,
             budget=_drop_unset(wall_s=self.wall, runs=self.runs),
             limits=_drop_unset(wall_s=self.run_wall, memory_mb=self.memory),

@@ -11,7 +11,8 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness import options
-from splitbrain.harness.options import OPTIONS, Settings, format_value, is_omitted
+from splitbrain.harness.options import OPTIONAL_SETTINGS, OPTIONS, Settings, declare, format_value, is_omitted
+from splitbrain.harness.systems.timeouts import Timeouts
 from splitbrain.harness.untrusted_files import Integer
 
 
@@ -26,13 +27,7 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     rate: float | Literal["mixed"] | None = None
     interval: float | None = None
     time_limit: float | None = None
-    operation_timeout: float | None = None
-    startup_timeout: float | None = None
-    recovery_timeout: float | None = None
-    status_timeout: float | None = None
-    close_timeout: float | None = None
-    drop_data: bool = False
-    fail_fast: bool = False
+    declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
 
     def to_arguments(self) -> list[str]:
         """Return the command-line arguments that make `splitbrain run` run this cell."""

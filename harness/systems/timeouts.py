@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -19,13 +19,13 @@ SOCKET_TIMEOUT_S: Final = 5.0
 
 
 class Timeouts(NamedTuple):
-    """The timeouts of a run in seconds, under the names of their options."""
+    """The timeouts of a run in seconds. Each is also an option (`harness.options`), with this name and help text."""
 
-    operation_timeout: float = 1.0
-    startup_timeout: float = 60.0
-    recovery_timeout: float = 60.0
-    status_timeout: float = 0.5
-    close_timeout: float = 2.0
+    operation_timeout: Annotated[float, "Seconds that one operation may take"] = 1.0
+    startup_timeout: Annotated[float, "Seconds that the cluster may take to start"] = 60.0
+    recovery_timeout: Annotated[float, "Seconds that the cluster may take to recover from faults"] = 60.0
+    status_timeout: Annotated[float, "Seconds that a node may take to report its status"] = 0.5
+    close_timeout: Annotated[float, "Seconds that the clients may take to close"] = 2.0
 
     def added_wait_s(self) -> float:
         """Return how much longer than with the default timeouts a run may wait for a slow system."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from inspect import Parameter, signature
 from typing import Annotated, Any, TypeVar
@@ -33,6 +33,12 @@ def option_parameters() -> Parameters:
         )
         for name, option in OPTIONS.items()
     }
+
+
+def option_fields(names: Iterable[str]) -> options.Fields:
+    """Return the flags of these options as fields of a dataclass."""
+    parameters = option_parameters()
+    return {name: (parameters[name].annotation, parameters[name].default) for name in names}
 
 
 def axis_parameters() -> Parameters:
