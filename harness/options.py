@@ -45,7 +45,8 @@ class Option(msgspec.Struct, frozen=True):
     An `axis` may have several values in a campaign, separated by commas unless a value itself `has_commas`. The option
     applies only to the listed `environments`, or to all if none is listed. `minimum` and `maximum` bound a number;
     without `minimum` it must be greater than 0. `parse` raises `UsageError` for an invalid string. `word` is a keyword
-    that is accepted in place of a number. `name`, `kind` and `default` are copied from the annotated field.
+    that is accepted in place of a number. A field of `Settings` that `is_sensitive` is never taken from a record.
+    `name`, `kind` and `default` are copied from the annotated field.
     """
 
     help: str
@@ -57,6 +58,7 @@ class Option(msgspec.Struct, frozen=True):
     maximum: float = MAX_SECONDS
     parse: Callable[[str], object] | None = None
     word: str | None = None
+    is_sensitive: bool = False
     name: str = ""
     kind: type = str
     default: object = None
@@ -187,18 +189,26 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             choices=CLOCKS,
         ),
     ] = "node"
-    base_image: Annotated[str | None, Option("The base image for node images", environments=("docker",))] = None
+    base_image: Annotated[
+        str | None, Option("The base image for node images", environments=("docker",), is_sensitive=True)
+    ] = None
     subnet: Annotated[
         str | None,
-        Option("The network of the nodes, such as 10.213.7.0/24", environments=("docker",)),
+        Option("The network of the nodes, such as 10.213.7.0/24", environments=("docker",), is_sensitive=True),
     ] = None
     hosts: Annotated[
         str | None,
         Option(_HOSTS_HELP, environments=("attach", "ssh")),
     ] = None
-    identity: Annotated[str | None, Option("The private key to log in with", environments=("ssh",))] = None
-    known_hosts: Annotated[str | None, Option("An additional known_hosts file", environments=("ssh",))] = None
-    accept_unknown_hosts: Annotated[bool, Option("Accept unknown host keys", environments=("ssh",))] = False
+    identity: Annotated[
+        str | None, Option("The private key to log in with", environments=("ssh",), is_sensitive=True)
+    ] = None
+    known_hosts: Annotated[
+        str | None, Option("An additional known_hosts file", environments=("ssh",), is_sensitive=True)
+    ] = None
+    accept_unknown_hosts: Annotated[
+        bool, Option("Accept unknown host keys", environments=("ssh",), is_sensitive=True)
+    ] = False
 
     @property
     def tested(self) -> str:

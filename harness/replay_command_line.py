@@ -11,7 +11,7 @@ from splitbrain.harness.workloads import WORKLOADS
 
 
 class RecordedTest(Protocol):
-    """The fields of a recorded test that the user must confirm on the command line before a replay."""
+    """The fields of a recorded test that the user must confirm before a replay, besides its `SENSITIVE_SETTINGS`."""
 
     @property
     def system(self) -> str: ...
@@ -19,19 +19,9 @@ class RecordedTest(Protocol):
     def workload(self) -> str: ...
     @property
     def hosts(self) -> str | None: ...
-    @property
-    def base_image(self) -> str | None: ...
-    @property
-    def subnet(self) -> str | None: ...
-    @property
-    def identity(self) -> str | None: ...
-    @property
-    def known_hosts(self) -> str | None: ...
-    @property
-    def accept_unknown_hosts(self) -> bool: ...
 
 
-SENSITIVE_SETTINGS = ("base_image", "subnet", "identity", "known_hosts", "accept_unknown_hosts")
+SENSITIVE_SETTINGS = tuple(name for name, option in options.OPTIONS.items() if option.is_sensitive)
 """The settings that are never taken from a record: the image that runs as root, the subnet, and SSH trust."""
 
 

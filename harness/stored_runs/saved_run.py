@@ -21,7 +21,9 @@ from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
+from splitbrain.harness.options import Settings, declare
 from splitbrain.harness.out_of_memory import OUT_OF_MEMORY
+from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
 from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Outcome
@@ -37,6 +39,8 @@ RecordFile = Annotated[
 
 MAX_HISTORY_BYTES = 1 << 30
 """The largest history that is read for reports and statistics. A million operations take about 200 MB."""
+
+_SETTING_FIELDS = {field.name: (field.type, field.default) for field in msgspec.structs.fields(Settings)}
 
 
 class _Isolation(msgspec.Struct, frozen=True):
@@ -183,11 +187,7 @@ class SavedTest(msgspec.Struct, frozen=True):
     tuning: str | None = None
     consistency: Literal["eventual"] | None = None
     hosts: str | None = None
-    base_image: str | None = None
-    subnet: str | None = None
-    identity: str | None = None
-    known_hosts: str | None = None
-    accept_unknown_hosts: bool = False
+    declare(vars(), {name: _SETTING_FIELDS[name] for name in SENSITIVE_SETTINGS})
     nodes: object = None
     operations: object = None
     concurrency: Integer | None = None
