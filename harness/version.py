@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-_NEXT_RELEASE = "0.2.0"
+_NEXT_RELEASE = "0.3.0"
 _ROOT = Path(__file__).resolve().parent.parent
 _PACKAGED_PATHS = ("pyproject.toml", "checkers", "harness", "raft_impl", "src", "docker")
 _VERSION_FILE = Path(__file__).with_name("VERSION")

@@ -64,7 +64,7 @@ def checkout(tmp_path) -> Path:
 
 def test_a_later_commit_has_a_greater_version(checkout):
     first = version_of_build(checkout)
-    assert str(first).startswith("0.2.0.dev20261224120000+g")
+    assert str(first).startswith("0.3.0.dev20261224120000+g")
     commit(checkout, date="2026-12-24T12:00:01Z")
     assert version_of_build(checkout) > first > Version("0.1.0")
 
@@ -89,7 +89,7 @@ def test_a_shallow_clone_has_the_version_of_its_commit(checkout, tmp_path):
 def test_sources_without_git_have_the_time_of_their_newest_file(checkout):
     shutil.rmtree(checkout / ".git")
     os.utime(checkout / "harness" / "version.py", (4102444800, 4102444800))
-    assert str(version_of_build(checkout)) == "0.2.0.dev21000101000000"
+    assert str(version_of_build(checkout)) == "0.3.0.dev21000101000000"
 
 
 @pytest.mark.slow
