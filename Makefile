@@ -5,8 +5,8 @@ PYTEST_ARGS ?=
 FUZZ_ARGS ?=
 # Without compiled files every test process would compile all sources again.
 export PYTHONDONTWRITEBYTECODE :=
-# Tests mostly wait for processes, so each processor can have three.
-JOBS ?= $(shell echo $$((3 * $$(nproc))))
+# Real nodes race real timers, and lose if there are more workers than processors.
+JOBS ?= $(shell nproc)
 VENV := .venv
 SETUP := $(VENV)/.setup
 TEST_SETUP := $(VENV)/.test-setup
@@ -17,7 +17,7 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-slow lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-kernels lock wheel clean
+.PHONY: help setup test-setup demo test test-release test-nightly lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-kernels lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
@@ -32,11 +32,15 @@ test-setup: $(TEST_SETUP) ## add what only tests, linters and the manual use
 demo: setup ## test a correct Raft, then a broken one
 	$(VENV)/bin/splitbrain demo
 
-test: test-setup ## run the tests in parallel; more options in PYTEST_ARGS="..."
-	$(PYTEST) -m "not slow" $(PYTEST_ARGS)
+# Each test belongs to exactly one of these three targets.
+test: test-setup ## run the quick tests; more options in PYTEST_ARGS="..."
+	$(PYTEST) -m "not (slow or docker or release)" $(PYTEST_ARGS)
 
-test-slow: test-setup ## run the sweeps, measurements and old programs that `make test` leaves out
-	$(PYTEST) -m slow $(PYTEST_ARGS)
+test-release: test-setup ## run the compatibility suite, a sample of mutants, and a real run in each environment
+	$(PYTEST) -m release $(PYTEST_ARGS)
+
+test-nightly: test-setup ## run all other tests: those that are long, need containers, or depend on chance
+	$(PYTEST) -m "(slow or docker) and not release" $(PYTEST_ARGS)
 
 lint: test-setup ## check style and types
 	$(VENV)/bin/ruff check .
@@ -44,7 +48,7 @@ lint: test-setup ## check style and types
 	$(VENV)/bin/mypy
 	$(VENV)/bin/mypy benchmarks scripts/compile_kernels.py scripts/generate_reference.py scripts/mkdocs_hooks.py
 
-check: lint test ## run lint and test, but not the slow tests (test-slow) or the build of the manual (docs)
+check: lint test ## run lint and test
 
 docs: test-setup ## build the manual as a site in build/site, and fail on a broken link
 	$(VENV)/bin/mkdocs build --strict

@@ -77,6 +77,11 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.path.parent.name == "compatibility":  # its files are frozen, so they cannot have the marker themselves
+        item.add_marker(pytest.mark.release)
+
+
 @pytest.hookimpl(trylast=True)  # after pytest has put those together that share a fixture
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     # Images take a minute or more to build. Build them while the other processes run tests that need none. Then come

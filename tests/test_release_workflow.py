@@ -21,7 +21,7 @@ JOBS = YAML(typ="safe").load(WORKFLOWS / "release.yml")["jobs"]
 CIBUILDWHEEL = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["cibuildwheel"]
 
 
-@pytest.mark.parametrize("name", ["ci.yml", "release.yml"])
+@pytest.mark.parametrize("name", ["ci.yml", "nightly-tests.yml", "release.yml"])
 def test_a_workflow_is_valid_by_its_schema(name):
     arguments = ["--builtin-schema", "vendor.github-workflows", str(WORKFLOWS / name)]
     done = CliRunner().invoke(check_jsonschema.main, arguments)

@@ -1,3 +1,4 @@
+# What every change must pass. nightly-tests.yml has the other tests, and the other versions of Python.
 name: ci
 on: [push, pull_request]
 permissions:
@@ -5,21 +6,15 @@ permissions:
 jobs:
   check:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.13"]
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          # The first two are for tests/test_supported_versions.py. The last one is the default.
-          python-version: |
-            3.11
-            3.15
-            ${{ matrix.python }}
+          python-version: "3.11"
       - run: sudo scripts/system-packages test
       # Without this, only root can create the namespaces of the local environment.
       - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - run: bash .ci/run
+        env:
+          PYTHON: python3.11

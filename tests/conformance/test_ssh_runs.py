@@ -206,7 +206,7 @@ def test_heal_cleans_machines_after_a_killed_harness(machines: Machines, tmp_pat
 
 
 @pytest.mark.usefixtures("untouched")
-@pytest.mark.parametrize("user", ["root", "admin"])
+@pytest.mark.parametrize("user", ["root", pytest.param("admin", marks=pytest.mark.release)])
 def test_a_correct_cluster_passes_under_faults_and_leaves_nothing(machines: Machines, store: Path, user: str) -> None:
     longer = ("--time-limit", "20")  # enough for every fault even on a busy machine
     done = splitbrain(*run_words(machines, store, "--hosts", hosts_option(machines, user), *longer))

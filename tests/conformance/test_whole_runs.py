@@ -75,6 +75,7 @@ def things_of(process: subprocess.Popen[str]) -> list[str]:
     return things_labelled({"splitbrain.pid": str(process.pid)})
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("environment", ["sim", LOCAL, DOCKER])
 def test_a_correct_cluster_is_valid_and_leaves_nothing(environment: str, tmp_path: Path) -> None:
     with started(command(environment, tmp_path, 8)) as harness:

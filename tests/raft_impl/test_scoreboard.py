@@ -22,7 +22,7 @@ def scoreboard(*words, code=0):
     return json.loads(done.stdout)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else():
     found = scoreboard(*(f"--mutant={mutant}" for mutant in SAMPLE), "--seeds", 6)
     assert all(SAMPLE[row["mutant"]] in row["checks"] for row in found["mutants"])

@@ -79,7 +79,7 @@ def filters(cluster: Cluster, name: str) -> str:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.docker
 def test_a_run_leaves_a_running_cluster_as_it_was(cluster: Cluster, tmp_path: Path) -> None:
     hosts = ",".join(f"n{number}=container:{name}" for number, name in enumerate(cluster.nodes, 1))

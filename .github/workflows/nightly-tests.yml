@@ -1,0 +1,33 @@
+# The tests of splitbrain that ci.yml leaves out, and the quick tests on newer versions of Python.
+name: nightly tests
+on:
+  schedule:
+    - cron: "43 0 * * *"
+  workflow_dispatch: {}
+permissions:
+  contents: read
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 150
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { python: "3.11", target: test-nightly }
+          - { python: "3.12", target: test }
+          - { python: "3.13", target: test }
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          # The first is for tests/test_supported_versions.py.
+          python-version: |
+            3.15
+            ${{ matrix.python }}
+      - run: sudo scripts/system-packages test
+      # Without this, only root can create the namespaces of the local environment.
+      - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      - run: bash .ci/run ${{ matrix.target }}
+        env:
+          PYTHON: python${{ matrix.python }}
