@@ -1,11 +1,13 @@
-"""The entry points `check` and `check_versions`: validate the input, then run the check that the model needs."""
+"""The entry points `check` and `check_versions`.
+
+A check is a pipeline: validate, normalize, split by key, decide, confirm, describe. It knows no data type. Where a
+stage differs between data types, it calls one of the model's `Hooks`.
+"""
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from operator import attrgetter
-from typing import cast
 
 from splitbrain.checkers import models
 from splitbrain.checkers.budget import (
@@ -17,8 +19,6 @@ from splitbrain.checkers.budget import (
     interruptible_by,
 )
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.columns import LazyOperations
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
 from splitbrain.checkers.judge_mistyped_replies import TypedCheck
 from splitbrain.checkers.kernels.compilation_status import advise_if_slow
@@ -26,26 +26,22 @@ from splitbrain.checkers.linearizability.check_keys import build_timeout_result,
 from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
 from splitbrain.checkers.linearizability.witness_replay import replay
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
-from splitbrain.checkers.models.bank import describe_bank_check
-from splitbrain.checkers.models.expand_queue_drains import DRAIN, find_reordered_dequeues, stricter_drain_histories
 from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey, ReplyTypes
-from splitbrain.checkers.models.infer_lock_owners import resolve_lock_owners
+from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.normalize_replies import normalize_history
 from splitbrain.checkers.models.property_models import (
-    BROADCAST,
-    CONSISTENCIES,
     EVENTUAL,
-    EVENTUAL_DATATYPES,
+    choose_consistency,
     eventual,
     is_property_model,
 )
-from splitbrain.checkers.models.transactions import Store, built_in_name, has_isolation_levels
 from splitbrain.checkers.models.validating_wrapper import (
     BuiltInStep,
     UserStep,
     is_built_in,
     probe_step,
     report_model_errors,
+    require_known_operations,
     wrap_model,
 )
 from splitbrain.checkers.result import Result, Verdict
@@ -103,9 +99,7 @@ def check(
     try:
         with interruptible_by(meter):
             history = _to_history(history)
-            if choose_consistency(history, model, consistency) == EVENTUAL:
-                history, model = normalize_history(history, model), eventual(model)
-            return _check_with_model(history, model, engine, all_keys, meter, isolation, survey)
+            return _run_pipeline(history, model, engine, all_keys, meter, isolation, consistency, survey)
     except BudgetExceededError as error:
         return build_timeout_result(error, len(history) if isinstance(history, History) else 0)
     finally:
@@ -113,64 +107,67 @@ def check(
             advise_if_slow(meter.seconds, has_timed_out=meter.seconds_left == 0)
 
 
-def choose_consistency(history: History, model: Model, requested: str | None) -> str | None:
-    """Return the consistency to check, or None for the model's own. Raises ModelError if it cannot be checked."""
-    can_be_eventual = model.datatype in EVENTUAL_DATATYPES and is_built_in(model.step)
-    if requested is None:
-        is_set = can_be_eventual and model.datatype == "set"
-        return EVENTUAL if is_set and any(op.f == BROADCAST for op in history.columns.examples) else None
-    if requested not in CONSISTENCIES:
-        raise ModelError(f"no consistency named {requested!r}; expected one of {', '.join(CONSISTENCIES)}")
-    is_weaker = is_property_model(model) or describe_bank_check(model) or has_isolation_levels(model)
-    if is_weaker or (requested == EVENTUAL and not can_be_eventual):
-        advice = "omit it, or use the model set or counter"
-        raise ModelError(f"{history.source}: --consistency {requested} is not for the model {model.name}; {advice}")
-    return requested
-
-
-def _check_with_model(
+def _run_pipeline(
     history: History,
     model: Model,
     engine: str,
     all_keys: bool,
     meter: Meter,
     isolation: str | None,
+    consistency: str | None,
     survey: ReplySurvey | None,
 ) -> Result:
-    """Run the check that the model needs, with its validation before and after the engines.
-
-    A verdict may become unknown if it depends on the order within a drain, or on whether a custom model's keys share a
-    state. Raises ModelError for an `isolation` that the model or engine does not support.
-    """
-    if has_isolation_levels(model) and is_automatic(engine):
+    """Return the result of `check`. Isolation levels and properties leave early, for checkers of their own."""
+    # Validate the request.
+    if choose_consistency(history, model, consistency) == EVENTUAL:
+        history, model = normalize_history(history, model), eventual(model)
+    hooks = hooks_of(model)
+    if hooks.has_isolation_levels(model) and is_automatic(engine):
         return _check_transactions(history, model, isolation, meter, survey or ReplySurvey(history, model))
+    _require_real_time_check(history, model, engine, isolation)
+
+    # Normalize. A custom model receives the operations as they were recorded.
+    if is_built_in(model.step):
+        history = normalize_history(hooks.prepare(history), model)
+    if is_property_model(model):
+        return _check_properties(history, model, engine, all_keys)
+    model = wrap_model(model)
+    require_known_operations(history, model)
+
+    with report_model_errors(model, history):
+        # Split by key, and decide. Each key's witness is replayed, and its counterexample is searched again.
+        source = ViolationSource(history, model, survey or ReplySurvey(history, model))
+        result = check_source(source, meter, engine, all_keys)
+
+        # Confirm what no single key shows.
+        result = _confirm_custom_step(result, history, model, engine, meter)
+        result = _confirm_witness(result, history, model, engine, meter)
+
+        # Describe.
+        return _state_claim(_diagnose_violation(result), history, model)
+
+
+def _require_real_time_check(history: History, model: Model, engine: str, isolation: str | None) -> None:
+    """Raise ModelError if an isolation level was requested, or if the history has no real-time order."""
     if isolation is not None:
-        what = f"engine {engine}" if has_isolation_levels(model) else f"model {model.name}"
+        what = f"engine {engine}" if hooks_of(model).has_isolation_levels(model) else f"model {model.name}"
         raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
     if not history.has_real_time:
         raise ModelError(
             f"{history.source}: the history has no invocations, so linearizability cannot be checked; record them, "
             "or choose a level without real-time order, such as --isolation serializable, with engine auto"
         )
-    if is_built_in(model.step):
-        history = normalize_history(resolve_lock_owners(history, model), model)
-    if is_property_model(model):
-        return _check_properties(history, model, engine, all_keys)
-    unguarded, model = model, wrap_model(model)
-    _require_known_operations(history, model)
-    with report_model_errors(model, history):
-        source = ViolationSource(history, model, survey or ReplySurvey(history, unguarded))
-        result = _diagnose_violation(check_source(source, meter, engine, all_keys))
-        if isinstance(model.step, UserStep):
-            with suppress(BudgetExceededError):  # the verdict stands without it
-                probe_step(model, history.columns.kinds, _sample_states(result, model))
-            if model.step.may_span_keys and len(history.columns.keys) > 1:
-                return _verify_key_independence(result, history, model, engine, meter)
-        if "dequeue" in model.operations and not isinstance(history.operations, LazyOperations):
-            return _verify_drain_order(result, history, model, engine, meter)
-        if result.verdict is Verdict.VALID and (claim := describe_bank_check(unguarded)):
-            return _restate_bank_result(result, history, claim)
-        return result
+
+
+def _check_transactions(
+    history: History, model: Model, isolation: str | None, meter: Meter, survey: ReplySurvey
+) -> Result:
+    """Check a history of transactions against an isolation level."""
+    from splitbrain.checkers.transactions.check import check_transactions
+
+    types = ReplyTypes(survey, model)
+    typed = TypedCheck(history, model, types, meter, lambda part, _: check_transactions(part, model, isolation, meter))
+    return typed.check_isolation(isolation)
 
 
 def _check_properties(history: History, model: Model, engine: str, all_keys: bool) -> Result:
@@ -179,22 +176,8 @@ def _check_properties(history: History, model: Model, engine: str, all_keys: boo
 
     if not is_automatic(engine):
         raise ModelError(f"model {model.name} needs no linearization, so engine {engine} does not apply; omit it")
-    _require_known_operations(history, model)
+    require_known_operations(history, model)
     return check_properties(history, model, all_keys)
-
-
-def _restate_bank_result(result: Result, history: History, claim: str) -> Result:
-    """Return the result for a bank in which no violation was found. Without a read, nothing was checked."""
-    if any(op.f == "read" and op.status == "ok" for op in history.columns.examples):
-        return _restate_valid(result, claim)
-    reason = "no read succeeded, so a wrong total would go undetected"
-    return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, keys=())
-
-
-def _restate_valid(result: Result, claim: str) -> Result:
-    """Return a valid result whose reason, and that of each key, says that `claim` holds."""
-    keys = tuple(_restate_valid(part, claim) for part in result.keys)
-    return replace(result, reason=f"{claim} ({result.operations} operation{'s' * (result.operations != 1)})", keys=keys)
 
 
 def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", all_keys: bool = False) -> Result:
@@ -213,58 +196,26 @@ def check_source(source: ViolationSource, meter: Meter, engine: str = "auto", al
     return result if result.violation is None else result.with_violation(replace(result.violation, source=source))
 
 
-def _diagnose_violation(result: Result) -> Result:
-    """Return the result with the anomaly of its violation named.
-
-    The result is unchanged if the history has more than MAX_DIAGNOSED_OPERATIONS, or if time runs out.
-    """
-    violation = result.violation
-    if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
+def _confirm_custom_step(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
+    """Return the result, or an unknown one if it may rest on a mistake in a user's step. Raises ModelError."""
+    if not isinstance(model.step, UserStep):
         return result
-    from splitbrain.checkers.anomalies.classify_and_remove import Diagnoser
-
-    with suppress(BudgetExceededError):
-        return result.with_violation(Diagnoser(violation.source).diagnose(violation))
+    with suppress(BudgetExceededError):  # the verdict stands without it
+        probe_step(model, history.columns.kinds, _sample_states(result, model))
+    if model.step.may_span_keys and len(history.columns.keys) > 1:
+        return _verify_key_independence(result, history, model, engine, meter)
     return result
 
 
-def _check_transactions(
-    history: History, model: Model, isolation: str | None, meter: Meter, survey: ReplySurvey
-) -> Result:
-    """Check a history of transactions against an isolation level."""
-    from splitbrain.checkers.transactions.check import check_isolation
-
-    name, types, start = built_in_name(model), ReplyTypes(survey, model), cast(Store, model.initial)
-    typed = TypedCheck(
-        history, model, types, meter, lambda part, _: check_isolation(part, name, isolation, meter, start)
-    )
-    return typed.check_isolation(isolation)
-
-
-def _verify_drain_order(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
-    """Return the result, changed to unknown unless some witness has each drain's dequeues in the order reported.
-
-    If its own witness does not, the result of a stricter history whose witness does may be returned instead.
-    """
-    has_order = "unordered-queue" not in (model.name, model.datatype)
-
-    def find_misplaced_dequeue(valid: Result) -> Operation | None:
-        return next(
-            find_reordered_dequeues((op for part in valid.keys or (valid,) for op in part.witness or ()), has_order),
-            None,
-        )
-
-    has_drains = DRAIN in map(attrgetter("recorded_as"), history.operations)
-    if result.verdict is not Verdict.VALID or not has_drains or (dequeue := find_misplaced_dequeue(result)) is None:
-        return result
-    for stricter in stricter_drain_histories(history):
-        other = check_keys(stricter, model, engine, False, meter)
-        if other.verdict is Verdict.VALID and find_misplaced_dequeue(other) is None:
-            return other
-    claim = f"got its values{' in this order' * has_order} before it found the queue empty"
-    problem = f"this drain overlaps other operations, and it was not confirmed that it {claim}"
-    reason = f"{history.where(dequeue)}: {problem}; record each dequeue"
-    return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, question=reason)
+def _sample_states(result: Result, model: Model) -> Iterator[State]:
+    """Yield a few states of the model: the initial state, and the first ones along a witness."""
+    state: State | Illegal = model.initial
+    yield model.initial
+    for op in ((result.keys or (result,))[0].witness or ())[:MAX_PROBED_STATES]:
+        state = model.step(state, op)
+        if isinstance(state, Illegal):
+            return
+        yield state
 
 
 def _verify_key_independence(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
@@ -303,6 +254,62 @@ def interleave_witnesses(result: Result) -> list[Operation]:
             ranked.append((latest, operation))
     ranked.sort(key=lambda entry: entry[0])
     return [operation for _, operation in ranked]
+
+
+def _confirm_witness(result: Result, history: History, model: Model, engine: str, meter: Meter) -> Result:
+    """Return the result, changed to unknown if the model questions its witness.
+
+    The result of a stricter history is returned instead, if its witness leaves no question.
+    """
+    hooks = hooks_of(model)
+
+    def question_witness(valid: Result) -> str:
+        return hooks.question_witness(history, model, _chain_witnesses(valid))
+
+    if result.verdict is not Verdict.VALID or not (question := question_witness(result)):
+        return result
+    for stricter in hooks.stricter_histories(history):
+        other = check_keys(stricter, model, engine, False, meter)
+        if other.verdict is Verdict.VALID and not question_witness(other):
+            return other
+    return replace(result, verdict=Verdict.UNKNOWN, reason=question, witness=None, question=question)
+
+
+def _chain_witnesses(result: Result) -> Iterator[Operation]:
+    """Yield the witness of each key in turn. The results of the keys are built only if this is iterated."""
+    for part in result.keys or (result,):
+        yield from part.witness or ()
+
+
+def _diagnose_violation(result: Result) -> Result:
+    """Return the result with the anomaly of its violation named.
+
+    The result is unchanged if the history has more than MAX_DIAGNOSED_OPERATIONS, or if time runs out.
+    """
+    violation = result.violation
+    if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
+        return result
+    from splitbrain.checkers.anomalies.classify_and_remove import Diagnoser
+
+    with suppress(BudgetExceededError):
+        return result.with_violation(Diagnoser(violation.source).diagnose(violation))
+    return result
+
+
+def _state_claim(result: Result, history: History, model: Model) -> Result:
+    """Return a valid result with the model's claim as its reason, or an unknown one if nothing was checked."""
+    hooks = hooks_of(model)
+    if result.verdict is not Verdict.VALID:
+        return result
+    if reason := hooks.explain_vacuity(history):
+        return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, keys=())
+    return _restate_valid(result, hooks.claim) if hooks.claim else result
+
+
+def _restate_valid(result: Result, claim: str) -> Result:
+    """Return a valid result whose reason, and that of each key, says that `claim` holds."""
+    keys = tuple(_restate_valid(part, claim) for part in result.keys)
+    return replace(result, reason=f"{claim} ({result.operations} operation{'s' * (result.operations != 1)})", keys=keys)
 
 
 def check_versions(
@@ -350,37 +357,3 @@ def _to_history(history: History | Iterable[Operation] | Iterable[Event]) -> His
     expected_type = Event if isinstance(items[0], Event) else Operation
     index, other = next((index, item) for index, item in enumerate(items) if not isinstance(item, expected_type))
     raise HistoryError(f"history: item {index} is {other!r}; expected a list of Operation or of Event")
-
-
-def _sample_states(result: Result, model: Model) -> Iterator[State]:
-    """Yield a few states of the model: the initial state, and the first ones along a witness."""
-    state: State | Illegal = model.initial
-    yield model.initial
-    for op in ((result.keys or (result,))[0].witness or ())[:MAX_PROBED_STATES]:
-        state = model.step(state, op)
-        if isinstance(state, Illegal):
-            return
-        yield state
-
-
-def _require_known_operations(history: History, model: Model) -> None:
-    """Raise ModelError for an operation that the model does not know, or for a register's malformed cas."""
-    if not model.operations:
-        return
-    for operation in history.columns.examples:
-        if operation.f not in model.operations:
-            names = ", ".join(sorted(model.operations))
-            where = history.where(operation)
-            raise ModelError(f"{where}: model {model.name} has no operation {operation.f!r}; it has {names}")
-    if not (model.single_value or model.versioned):
-        return
-    operations = history.operations
-    examples: Iterable[Operation] = history.columns.examples
-    if isinstance(operations, RecordedOperations):
-        examples = operations.without_simple_pair("cas")
-    for operation in examples:
-        if operation.f == "cas" and not (isinstance(operation.value, tuple) and len(operation.value) == 2):
-            problem = f"cas takes [old, new], not {operation.value!r}"
-            raise ModelError(
-                f"{history.where(operation)}: {problem}; if they are in two fields, use --field cas=OLD,NEW"
-            )

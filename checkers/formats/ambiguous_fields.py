@@ -7,7 +7,7 @@ from splitbrain.checkers.formats.fields_to_events import OUTCOMES, QUERIES, RESU
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.display import UPDATES, format_value, one_line
 from splitbrain.checkers.history.hashable_values import TRUE
-from splitbrain.checkers.models.normalize_replies import parse_token
+from splitbrain.checkers.models.locks import parse_token
 
 METADATA = r"latency|duration|elapsed|time|node|host|server|attempts?|retries|exception|final|debug"
 HARMLESS_NAMES = rf".*({METADATA}|id)(ns|us|ms|s)?"

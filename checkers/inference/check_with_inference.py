@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers import formats, models
-from splitbrain.checkers.api import check, check_versions, choose_consistency
+from splitbrain.checkers.api import check, check_versions
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
 from splitbrain.checkers.history import History, Operation
@@ -27,7 +27,7 @@ from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey
 from splitbrain.checkers.models.multi_register import parse_micro_ops
 from splitbrain.checkers.models.normalize_replies import mark_final_reads, normalize_history, refusal_detector
-from splitbrain.checkers.models.property_models import EVENTUAL, EVENTUAL_DATATYPES, TOTAL_QUEUE
+from splitbrain.checkers.models.property_models import EVENTUAL, EVENTUAL_DATATYPES, TOTAL_QUEUE, choose_consistency
 from splitbrain.checkers.models.transactions import RW_REGISTER, guess_transaction_model
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation

@@ -4,16 +4,21 @@ The model does not track individual balances, so it also suits databases whose r
 sees a consistent snapshot (snapshot isolation). Based on Jepsen's `tests.bank`.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from fractions import Fraction
 from math import isfinite
+from typing import ClassVar
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.find_stale_reads import FindAnomaly
+from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
+from splitbrain.checkers.models.multi_register import are_pairs
+from splitbrain.checkers.models.schema import LIST, MAP, NULL, NUMBER, Field, Schema, type_of
 
 MAX_EXACT_DIGITS = 14  # a float with more digits is treated as the result of arithmetic, not as a decimal literal
 SMALLEST_UNIT, MAX_ROUNDING_ERROR = Fraction(1, 10**4), Fraction(1, 10**6)
@@ -67,14 +72,6 @@ def _step(total: State, operation: Operation, overdrafts: bool = False) -> State
 
 def _step_with_overdrafts(total: State, operation: Operation) -> State | Illegal:
     return _step(total, operation, overdrafts=True)
-
-
-def describe_bank_check(model: Model) -> str:
-    """Return what a valid verdict proves if the model is the built-in bank, and otherwise ""."""
-    if model.step not in (_step, _step_with_overdrafts):
-        return ""
-    signs = " and no negative balance" if model.step is _step else ""
-    return f"every read has the same total{signs}; the effects of transfers were not checked"
 
 
 def sum_balances(balances: State, overdrafts: bool) -> int | Fraction | str:
@@ -137,3 +134,28 @@ def _make_wrong_total_finder(initial: State, overdrafts: bool) -> FindAnomaly:
         return None
 
     return find_anomaly
+
+
+class _BankSchema(Schema):
+    result_types: ClassVar = {"read": (MAP, LIST)}
+
+    def list_typed_fields(self, op: Operation) -> Iterator[tuple[Field, Iterable[object]]]:
+        if op.f == "read" and type_of(op.result) in (MAP, LIST):
+            yield Field(op.f, (NUMBER, NULL)), dict(op.result).values() if are_pairs(op.result) else op.result
+
+    def may_be_spelling(self, op: Operation, is_numeral: bool) -> bool:
+        return is_numeral  # decimals have many spellings
+
+
+def _explain_vacuity(history: History) -> str:
+    has_read = any(op.f == "read" and op.status == "ok" for op in history.columns.examples)
+    return "" if has_read else "no read succeeded, so a wrong total would go undetected"
+
+
+def _make_hooks(invariant: str) -> Hooks:
+    claim = f"every read has {invariant}; the effects of transfers were not checked"
+    return Hooks(schema=_BankSchema(), explain_vacuity=_explain_vacuity, claim=claim)
+
+
+_make_hooks("the same total and no negative balance").attach_to(_step)
+_make_hooks("the same total").attach_to(_step_with_overdrafts)

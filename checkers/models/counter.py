@@ -1,9 +1,19 @@
 """The counter model: add an integer, and read the total."""
 
+from collections.abc import Callable
+from functools import partial
+from typing import ClassVar
+
+from msgspec.structs import replace
+
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.counter_bounds import out_of_bounds_finder
 from splitbrain.checkers.models.counter_likely_order import order_by_totals
+from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
+from splitbrain.checkers.models.normalize_replies import normalize_replies
+from splitbrain.checkers.models.property_models import FINAL_READ
+from splitbrain.checkers.models.schema import NULL, NUMBER, Schema
 
 
 def counter(initial: object = None) -> Model:
@@ -39,3 +49,20 @@ def _counter_step(total: State, operation: Operation) -> State | Illegal:
     after: int = total + operation.value
     reported = operation.status == "ok" and operation.result is not None and not operation.echoed
     return after if not reported or operation.result == after else ILLEGAL
+
+
+class _CounterSchema(Schema):
+    result_types: ClassVar = {"read": (NUMBER,), "add": (NUMBER, NULL)}
+
+    def list_insertion_flags(self, op: Operation) -> list[bool]:
+        return [op.value > 0] if op.f == "add" and type(op.value) is int and op.value != 0 else []
+
+    def without_mistyped(self, op: Operation, is_well_typed: Callable[[object], bool]) -> Operation | None:
+        return replace(op, result=None) if op.f == "add" else None
+
+
+Hooks(
+    eventual="eventual-counter",
+    normalize=partial(normalize_replies, synonyms={FINAL_READ: "read"}, acknowledged="add"),
+    schema=_CounterSchema(),
+).attach_to(_counter_step)

@@ -8,19 +8,34 @@ Otherwise each dequeue spans the whole drain.
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
+from operator import attrgetter
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEVER, History, Key, Operation
+from splitbrain.checkers.history.columnar.columns import LazyOperations
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.models.model import ModelError
+from splitbrain.checkers.models.model import Model, ModelError
+from splitbrain.checkers.models.normalize_replies import normalize_replies, operation_names
 
 DRAIN = "drain"
 Span = tuple[tuple[int, int], tuple[int, int], Operation]
 END_DELAYS = (NEVER, 0, 1, 2, 3, 4, 6, 9)  # events between the enqueue of a drain's last value and its empty dequeue
 
 
-def expand_drains(history: History, initial_size: int) -> History:
+def normalize_drains(history: History, model: Model) -> History:
+    """Return the normalized history of a queue, in which a drain is a series of dequeues. Raises ModelError."""
+    history = normalize_replies(history, model)
+    has_drains = DRAIN in operation_names(history) - model.operations and "dequeue" in model.operations
+    return _expand_drains(history, _size_upper_bound(model.initial)) if has_drains else history
+
+
+def _size_upper_bound(state: object) -> int:
+    """Return an upper bound on the number of values in the state of any kind of queue."""
+    return max(1, sum(map(_size_upper_bound, state))) if isinstance(state, tuple | frozenset) else 1
+
+
+def _expand_drains(history: History, initial_size: int) -> History:
     """Return the history with each drain replaced by dequeues. The queue starts with at most `initial_size` values."""
     ranks: dict[Key, list[int]] = defaultdict(list)
     remaining: Counter[Key] = Counter(dict.fromkeys(history.columns.keys, initial_size))
@@ -70,7 +85,19 @@ def _drain_id(op: Operation) -> object:
     return (op.line, op.call_index, op.process, op.call_time) if op.recorded_as == DRAIN and op.returned else None
 
 
-def find_reordered_dequeues(witness: Iterable[Operation], has_order: bool) -> Iterator[Operation]:
+def question_drain_order(history: History, model: Model, witness: Iterable[Operation]) -> str:
+    """Return a question about the first drain whose dequeues the witness reorders, or "" if there is none."""
+    operations, has_order = history.operations, "unordered-queue" not in (model.name, model.datatype)
+    if isinstance(operations, LazyOperations) or DRAIN not in map(attrgetter("recorded_as"), operations):
+        return ""
+    if (dequeue := next(_find_reordered_dequeues(witness, has_order), None)) is None:
+        return ""
+    claim = f"got its values{' in this order' * has_order} before it found the queue empty"
+    problem = f"this drain overlaps other operations, and it was not confirmed that it {claim}"
+    return f"{history.where(dequeue)}: {problem}; record each dequeue"
+
+
+def _find_reordered_dequeues(witness: Iterable[Operation], has_order: bool) -> Iterator[Operation]:
     """Yield the dequeues that the witness puts after their drain's end or, if `has_order`, after a later value."""
     latest: dict[object, int] = {}
     for op in witness:

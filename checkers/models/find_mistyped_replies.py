@@ -5,10 +5,8 @@ corrupt data. If none has, the client is more likely at fault, and the replies s
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
-from functools import cached_property
-from numbers import Number
+from collections.abc import Collection, Iterable, Iterator
+from functools import cached_property, partial
 from re import fullmatch
 from typing import NamedTuple
 
@@ -17,45 +15,14 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, History, Key, Operation
-from splitbrain.checkers.history.display import UPDATES, format_value
-from splitbrain.checkers.history.hashable_values import Boolean
+from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation_phrases import describe_operation
-from splitbrain.checkers.models.model import Model, ModelError
-from splitbrain.checkers.models.multi_register import are_pairs, parse_micro_ops
-from splitbrain.checkers.models.parse_transactions import parse_steps, recorded_steps
-from splitbrain.checkers.models.queues_and_stack import initial_values
-from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, built_in_name, is_transactional
+from splitbrain.checkers.models.hooks import hooks_of
+from splitbrain.checkers.models.model import Model
+from splitbrain.checkers.models.schema import Field, Schema, type_of
 
-NULL, NUMBER, STRING, BYTES, LIST, MAP = "null", "a number", "a string", "bytes", "a list", "a map"
-TYPE_NAMES: tuple[tuple[tuple[type, ...], str], ...] = (
-    ((type(None),), NULL),
-    ((str,), STRING),
-    ((int, Number, Boolean), NUMBER),
-    ((bytes,), BYTES),
-    ((tuple, frozenset), LIST),
-    ((Mapping,), MAP),
-)
-FIXED_RESULT_TYPES = {
-    ("counter", "read"): (NUMBER,),
-    ("counter", "add"): (NUMBER, NULL),
-    ("set", "read"): (LIST, NULL),
-    ("set", "contains"): (NUMBER,),
-    ("lock", "acquire"): (NUMBER, NULL, STRING),
-    ("bank", "read"): (MAP, LIST),
-    ("multi-register", "read"): (MAP, LIST),
-    ("multi-register", "txn"): (LIST, NULL),
-}
-"""The allowed result types, by model and operation, where they do not depend on the written values."""
-DATATYPES = {"remove": "set", "add": "counter", "transfer": "bank", "txn": "multi-register", "acquire": "lock"}
 ADVICE = "convert it where it is recorded, and record errors as fail or info"
 NUMERAL = r"-?\d+(\.\d+)?"
-
-
-class Field(NamedTuple):
-    """A part of the replies to operation `f`, and its allowed types. Empty `types` allows any written type."""
-
-    f: str
-    types: tuple[str, ...] = ()
 
 
 class MistypedReply(NamedTuple):
@@ -90,7 +57,7 @@ class ReplySurvey:
     """The value types that occur in a history, independent of the initial state. Scans the history lazily."""
 
     def __init__(self, history: History, model: Model) -> None:
-        self._history, self.datatype = history, _datatype(model)
+        self._history, self.schema = history, hooks_of(model).schema
         self._written_types: set[str] = set()
         self._surveyed = 0  # the number of operations scanned for written types
 
@@ -99,7 +66,7 @@ class ReplySurvey:
         if name not in self._written_types:
             for index in interruptible(range(self._surveyed, len(self._history))):
                 self._written_types.update(
-                    map(type_of, _list_written_values(self._history.operations[index], self.datatype))
+                    map(type_of, _list_written_values(self._history.operations[index], self.schema))
                 )
                 self._surveyed = index + 1
                 if name in self._written_types:
@@ -111,18 +78,18 @@ class ReplySurvey:
         """The history's written values, insertions and well-typed replies, used to judge mistyped replies."""
         evidence = _Evidence(well_typed=defaultdict(set))
         for operation in self._history:
-            for value in _list_written_values(operation, self.datatype):
+            for value in _list_written_values(operation, self.schema):
                 evidence.written.setdefault(_as_string(value), value)
-                if self.datatype == "set":
+                if self.schema.reads_elements:
                     evidence.added.add((operation.key, value))
-            for is_insertion in _list_insertion_flags(operation, self.datatype):
+            for is_insertion in () if operation.status == "fail" else self.schema.list_insertion_flags(operation):
                 if not is_insertion:
                     evidence.shrinking_keys.add(operation.key)
                 elif operation.status == "ok":
                     first = evidence.first_insertion.get(operation.key, NEVER)
                     evidence.first_insertion[operation.key] = min(first, operation.return_rank)
             evidence.has_match |= _comparison_result(operation) is True
-            for field, values in _list_typed_fields(operation, self.datatype):
+            for field, values in _list_typed_fields(operation, self.schema):
                 if well_typed := [value for value in values if self._shows_type(field, value)]:
                     evidence.well_typed[field].update(well_typed)
                     first = evidence.first_return.get((field, operation.key), NEVER)
@@ -141,7 +108,7 @@ class ReplyTypes:
 
     def __init__(self, survey: ReplySurvey, model: Model) -> None:
         self._survey, self._model = survey, model
-        self._initial = frozenset(_list_initial_values(model, survey.datatype))
+        self._initial = frozenset(_list_initial_values(model))
         self._initial_types = set(map(type_of, self._initial))
 
     def find_mistyped(self, operations: Iterable[Operation]) -> Iterator[MistypedReply]:
@@ -154,7 +121,7 @@ class ReplyTypes:
 
     def _find_wrong_values(self, operation: Operation) -> Iterator[tuple[Field, object]]:
         """Yield (field, value) for each value in the operation's reply that has the wrong type."""
-        for field, values in _list_typed_fields(operation, self._survey.datatype):
+        for field, values in _list_typed_fields(operation, self._survey.schema):
             yield from ((field, value) for value in values if self._is_wrong(field, value))
 
     def _is_wrong(self, field: Field, value: object) -> bool:
@@ -185,18 +152,16 @@ class ReplyTypes:
         """Return whether the system is to blame: other replies have the right type, and no client bug explains this
         one.
         """
-        evidence, datatype = self._survey.evidence, self._survey.datatype
+        evidence, schema = self._survey.evidence, self._survey.schema
         is_numeral = fullmatch(NUMERAL, _as_string(value)) is not None
-        if datatype == "lock" or (datatype == "bank" and is_numeral):  # refusals and decimals have many spellings
-            return False
-        if _has_no_steps(operation, datatype):  # the reply may be the client's marker for a commit or an abort
+        if schema.may_be_spelling(operation, is_numeral):
             return False
         if value is None:  # the client may use null for an object that does not exist yet
             if field.f == "read" and evidence.first_return.get((field, operation.key), NEVER) < operation.call_rank:
                 return True
             if field.f != "read" or self._may_be_empty(operation):
                 return False
-        elif (datatype, field.f) == ("set", "read") and self._may_stand_for_set(operation, value):
+        elif schema.reads_elements and field.f == "read" and self._may_stand_for_set(operation, value):
             return False
         elif field.f == "cas" and field not in evidence.well_typed and self._is_binary_noise(value):
             field = Field("read")  # a client may convert reads and not refusals, but that does not produce noise
@@ -205,13 +170,9 @@ class ReplyTypes:
         return any(other not in defaults for other in evidence.well_typed.get(field, ()))
 
     def _may_be_empty(self, read: Operation) -> bool:
-        """Return whether the read may have found the object empty. A read with an argument may select only some
-        registers.
-        """
+        """Return whether the read may have found the object empty."""
         evidence = self._survey.evidence
-        if read.key in evidence.shrinking_keys or (
-            self._survey.datatype == "multi-register" and read.value is not None
-        ):
+        if read.key in evidence.shrinking_keys or self._survey.schema.is_partial_read(read):
             return True
         return evidence.first_insertion.get(read.key, NEVER) > read.call_rank
 
@@ -254,41 +215,15 @@ class ReplyTypes:
 
         If nothing of the reply can be kept, as for the read of a register, the operation becomes indeterminate.
         """
-        datatype, result = self._survey.datatype, operation.result
         if operation.f == "cas":
             return replace(operation, actual=UNSET, error=None)
-        if datatype == "counter" and operation.f == "add":
-            return replace(operation, result=None)
-        if datatype == "multi-register" and operation.f == "read" and are_pairs(result):
-            pairs = ((step.name, step.value) for step in parse_micro_ops(operation))
-            return replace(operation, result=tuple(pair for pair in pairs if self._is_well_typed_step(operation, pair)))
-        if (datatype in (LIST_APPEND, RW_REGISTER) or operation.f == "txn") and not _has_no_steps(operation, datatype):
-            recorded = recorded_steps(operation)
-            if not isinstance(recorded, tuple):
-                return replace(operation, result=None)
-            return replace(
-                operation,
-                result=tuple(step if self._is_well_typed_step(operation, step) else step[:2] for step in recorded),
-            )
+        if kept := self._survey.schema.without_mistyped(operation, partial(self._is_well_typed_step, operation)):
+            return kept
         return replace(operation, status="info", result=None, version=None, return_time=None, return_rank=NEVER)
 
     def _is_well_typed_step(self, operation: Operation, step: object) -> bool:
         """Return whether one step of a transaction has the right types."""
         return not any(self._find_wrong_values(replace(operation, value=(step,), result=(step,))))
-
-
-def type_of(value: object) -> str:
-    """Return the name of a value's type for messages. Types that clients can use interchangeably share a name."""
-    if isinstance(getattr(value, "value", None), Number):  # a decimal or a ratio of EDN
-        return NUMBER
-    return next((name for classes, name in TYPE_NAMES if isinstance(value, classes)), STRING)
-
-
-def _datatype(model: Model) -> str:
-    """Return the data type of a built-in model, even if a user has renamed the model."""
-    if is_transactional(model):
-        return built_in_name(model)
-    return next((name for f, name in DATATYPES.items() if f in model.operations), model.name)
 
 
 def _as_string(value: object) -> str:
@@ -310,91 +245,31 @@ def _comparison_result(operation: Operation) -> bool | None:
     return None
 
 
-def _list_initial_values(model: Model, datatype: str) -> Iterable[object]:
+def _list_initial_values(model: Model) -> Iterable[object]:
     """Return the values in the initial state."""
     state = model.initial
     if "get" in model.operations:
         state = state if model.projections is None else model.projections.model(None).initial
         return () if state == "" else (state,)
-    if model.operations & {"dequeue", "pop"}:
-        return initial_values(model)
     if model.single_value or not isinstance(state, tuple | frozenset):
         return (state,)
     if "cas" in model.operations:  # a value and its version
         return [*state][:1]
-    if datatype == LIST_APPEND:
-        return [element for elements in dict(state).values() for element in elements]
-    return dict(state).values() if datatype in ("multi-register", RW_REGISTER) else state
+    return hooks_of(model).schema.list_initial_values(state)
 
 
-def _list_typed_fields(operation: Operation, datatype: str) -> Iterator[tuple[Field, Iterable[object]]]:
+def _list_typed_fields(operation: Operation, schema: Schema) -> Iterator[tuple[Field, Iterable[object]]]:
     """Yield the parts of a reply that have a type, and the values in each."""
-    f, result = operation.f, operation.result
+    f = operation.f
     if operation.status != "ok":
         if f == "cas" and operation.returned and operation.actual is not UNSET:
             yield Field(f), (operation.actual,)
         return
-    if (datatype, f) in FIXED_RESULT_TYPES and not operation.echoed:
-        yield Field(f, FIXED_RESULT_TYPES[datatype, f]), (result,)
-    if _has_no_steps(operation, datatype):
-        yield Field(f, (LIST,)), (result,)
-    elif datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
-        values = _list_step_values(operation, datatype, writes=False)
-        if datatype == LIST_APPEND:
-            yield Field(f, (LIST, NULL)), values
-            values = [element for value in values if isinstance(value, tuple) for element in value]
-        yield Field(f), values
-    elif datatype == "bank" and f == "read" and type_of(result) in (MAP, LIST):
-        balances = dict(result).values() if are_pairs(result) else result
-        yield Field(f, (NUMBER, NULL)), balances
-    elif datatype == "set" and f == "read" and type_of(result) == LIST:
-        yield Field(f), result if isinstance(result, tuple) else sorted(result, key=repr)
-    elif f in ("read", "get", "dequeue", "pop") and (datatype, f) not in FIXED_RESULT_TYPES:
-        yield Field(f), (result,)
+    if f in schema.result_types and not operation.echoed:
+        yield Field(f, schema.result_types[f]), (operation.result,)
+    yield from schema.list_typed_fields(operation)
 
 
-def _list_written_values(operation: Operation, datatype: str) -> list[object]:
-    """Return the values that an operation writes, or tries to write.
-
-    Null, and "" for a key-value operation, are left out.
-    """
-    values: Iterable[object] = ()
-    if datatype in ("multi-register", LIST_APPEND, RW_REGISTER):
-        values = _list_step_values(operation, datatype, writes=True)
-    elif operation.f == "cas" and isinstance(operation.value, tuple):
-        values = operation.value[1:2]
-    elif operation.f in UPDATES:
-        values = (str(operation.value) if operation.f == "append" else operation.value,)
-    return [value for value in values if not _is_missing(operation.f, value)]
-
-
-def _has_no_steps(operation: Operation, datatype: str) -> bool:
-    """Return whether a transaction of list-append or rw-register was answered with something other than a list."""
-    is_answered = operation.status == "ok" and operation.f == "txn" and datatype in (LIST_APPEND, RW_REGISTER)
-    return is_answered and not isinstance(operation.result, tuple | None)
-
-
-def _list_insertion_flags(operation: Operation, datatype: str) -> list[bool]:
-    """Return, for each change that an update may have made, whether it inserts something rather than removes it."""
-    if operation.status == "fail":
-        return []
-    if datatype == "counter" and operation.f == "add" and type(operation.value) is int and operation.value != 0:
-        return [operation.value > 0]
-    if datatype == "set" and operation.f in ("add", "remove"):
-        return [operation.f == "add"]
-    if datatype == "multi-register":
-        return [value is not None for value in _list_step_values(operation, datatype, writes=True)]
-    return []
-
-
-def _list_step_values(operation: Operation, datatype: str, writes: bool) -> list[object]:
-    """Return the values that a transaction wrote or read; none if it is malformed, which its model reports."""
-    with suppress(ModelError):
-        if datatype == "multi-register":
-            return [
-                step.value for step in parse_micro_ops(operation) if step.writes == writes and step.value is not UNSET
-            ]
-        recorded = operation.value if writes and _has_no_steps(operation, datatype) else recorded_steps(operation)
-        known = (step for step in parse_steps(recorded, datatype == LIST_APPEND) if step.value is not UNSET)
-        return [step.value for step in known if (step.action != "r") == writes]
-    return []
+def _list_written_values(operation: Operation, schema: Schema) -> list[object]:
+    """Return the values that an operation writes, or tries to write, except those that mean "no value"."""
+    return [value for value in schema.list_written_values(operation) if not _is_missing(operation.f, value)]

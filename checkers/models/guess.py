@@ -14,11 +14,12 @@ from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperati
 from splitbrain.checkers.history.display import READ_OPERATIONS
 from splitbrain.checkers.history.hashable_values import Boolean, Map
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.find_mistyped_replies import NULL, type_of
+from splitbrain.checkers.models.locks import parse_token
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
-from splitbrain.checkers.models.normalize_replies import DELETES, find_synonyms, parse_token
+from splitbrain.checkers.models.normalize_replies import DELETES, find_synonyms
 from splitbrain.checkers.models.property_models import BROADCAST, FINAL_READ, LOG, LOG_OPERATIONS
+from splitbrain.checkers.models.schema import NULL, type_of
 from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
 
 Operations = Sequence[Operation]

@@ -8,8 +8,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.models.locks import is_reentrant_lock
-from splitbrain.checkers.models.model import Model, ModelError
+from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.normalize_replies import replace_operations
 
 _ADVICE = "record the owner as the value of each acquire and release"
@@ -17,18 +16,15 @@ _INVENTED_PROCESSES = ("of line ", "of id ")
 """How the names begin that `checkers.formats` gives to the process of an operation that has none."""
 
 
-def resolve_lock_owners(history: History, model: Model) -> History:
-    """Return the history with each process as the owner if the model is a reentrant lock and no operation names one.
+def infer_owners(history: History) -> History:
+    """Return the history with each process as the owner if no operation names one.
 
-    Raises ModelError if the replies suggest other owners than those that a built-in lock would assume.
+    Raises ModelError if the replies suggest other owners.
     """
-    is_reentrant = is_reentrant_lock(model)
-    if is_reentrant and all(op.value is None for op in interruptible(iter_outlines(history.operations))):
-        _require_processes_as_owners(history)
-        return replace_operations(history, [replace(op, value=op.process) for op in interruptible(history)])
-    if is_reentrant or model.datatype in ("lock", "fenced-lock"):
-        _refuse_request_ids(history)
-    return history
+    if any(op.value is not None for op in interruptible(iter_outlines(history.operations))):
+        return refuse_request_ids(history)
+    _require_processes_as_owners(history)
+    return replace_operations(history, [replace(op, value=op.process) for op in interruptible(history)])
 
 
 def _require_processes_as_owners(history: History) -> None:
@@ -46,15 +42,16 @@ def _require_processes_as_owners(history: History) -> None:
             raise ModelError(f"{history.where(op)}: {problem}; {_ADVICE}")
 
 
-def _refuse_request_ids(history: History) -> None:
-    """Raise ModelError if values identify requests and replies name the owner, as in Jepsen's tests of Hazelcast.
+def refuse_request_ids(history: History) -> History:
+    """Return the history. Raises ModelError if values identify requests and replies name the owner.
 
-    An owner would repeat its name when it releases the lock or acquires it again.
+    Jepsen's tests of Hazelcast record locks that way. An owner would repeat its name when it releases the lock or
+    acquires it again.
     """
     values: set[object] = set()
     for outline in interruptible(iter_outlines(history.operations)):
         if outline.value in values:
-            return
+            return history
         values.add(outline.value)
     clients: set[object] = set()
     for op in interruptible(history):
@@ -64,6 +61,7 @@ def _refuse_request_ids(history: History) -> None:
             problem = f"every operation has a different value, so the owner may be the client {format_value(client)}"
             raise ModelError(f"{history.where(op)}: {problem} in the reply; {_ADVICE}")
         clients.add(client)
+    return history
 
 
 def _find_client(op: Operation) -> object:

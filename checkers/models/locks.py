@@ -15,16 +15,27 @@ older tokens (Kleppmann, "How to do distributed locking", 2016). So another owne
 In all of them, an indeterminate `acquire` may hold the lock from its call onwards.
 """
 
-from collections.abc import Iterable, Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from typing import ClassVar
+
+from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
+from splitbrain.checkers.history.display import format_value
+from splitbrain.checkers.history.hashable_values import TRUE
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.hooks import Hooks
+from splitbrain.checkers.models.infer_lock_owners import infer_owners, refuse_request_ids
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
+from splitbrain.checkers.models.normalize_replies import normalize_replies, replace_operations
+from splitbrain.checkers.models.schema import NULL, NUMBER, STRING, Schema
 from splitbrain.checkers.models.set_and_lock_removals import RemovalIndex
 
 OPERATIONS = frozenset({"acquire", "release"})
-
-
+TOKEN_FIELD, TOKEN_LIKE_FIELD = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
 ANONYMOUS_OWNER = "anybody"
 """The owner of a fenced lock whose operations do not name one."""
 
@@ -65,11 +76,6 @@ def reentrant_lock(initial: object = None) -> Model:
         operations=OPERATIONS,
         find_anomaly=lambda operations: _find_two_holders(operations, is_reentrant=True),
     )
-
-
-def is_reentrant_lock(model: Model) -> bool:
-    """Return whether the model is the built-in reentrant lock, even if a user has renamed it."""
-    return model.step is _reentrant_step
 
 
 def _reentrant_step(state: State, operation: Operation) -> State | Illegal:
@@ -156,6 +162,53 @@ def reported_token(operation: Operation) -> int | None:
     return operation.result if known else None
 
 
+def _normalize_tokens(history: History, model: Model) -> History:
+    """Return the history with its fencing token as the result of each `acquire`. Raises ModelError."""
+    history = normalize_replies(history, model, zero_may_refuse=False)  # 0 and 1 are tokens
+    if not any(map(_needs_token_parsing, iter_outlines(history.operations))):
+        return history
+    return replace_operations(
+        history, [_normalize_token(op, history) if _needs_token_parsing(op) else op for op in history]
+    )
+
+
+def parse_token(reply: object) -> int | None:
+    """Return the fencing token in a reply, or None.
+
+    The token is an integer, a string of digits, the only such element of a list, or a suitably named field of a map.
+    """
+    if isinstance(reply, str | bytes):
+        return int(reply) if reply.isascii() and reply.isdigit() and len(reply) < 100 else None
+    if isinstance(reply, Mapping):
+        named = [value for name, value in reply.items() if re.search(TOKEN_FIELD, str(name))]
+        reply = tuple(named or (value for name, value in reply.items() if re.search(TOKEN_LIKE_FIELD, str(name))))
+    if isinstance(reply, tuple):
+        tokens = [token for token in map(parse_token, reply) if token is not None]
+        return tokens[0] if len(tokens) == 1 else None
+    return reply if type(reply) is int else None
+
+
+def _needs_token_parsing(op: Operation) -> bool:
+    """Return whether a successful `acquire` carries its token in any form other than an integer result."""
+    if op.f != "acquire" or op.status != "ok":
+        return False
+    return op.version is not None if _is_bare_acknowledgement(op) else type(op.result) is not int
+
+
+def _is_bare_acknowledgement(op: Operation) -> bool:
+    """Return whether the result only signals success: null, true, or an echo of the argument."""
+    return op.result is None or op.result == TRUE or op.echoed or (op.result == op.value and type(op.result) is not int)
+
+
+def _normalize_token(op: Operation, history: History) -> Operation:
+    """Return the `acquire` with its fencing token as its result. Raises ModelError if there is no token."""
+    token = op.version if _is_bare_acknowledgement(op) else parse_token(op.result)
+    if token is None:
+        expected = 'expected a fencing token such as 34, "34" or {"token": 34}; the model `lock` needs none'
+        raise ModelError(f"{history.where(op)}: acquire returned {format_value(op.result)}; {expected}")
+    return replace(op, result=token, echoed=False)
+
+
 def _find_stale_token(operations: Sequence[Operation]) -> Anomaly | None:
     """Find two acquisitions whose tokens are equal, or decrease in real-time order."""
     newest: Operation | None = None
@@ -201,3 +254,16 @@ def _mutex_step(held: State, operation: Operation) -> State | Illegal:
     if operation.f == "acquire":
         return ILLEGAL if held else True
     return False if held else ILLEGAL
+
+
+class _LockSchema(Schema):
+    result_types: ClassVar = {"acquire": (NUMBER, NULL, STRING)}
+
+    def may_be_spelling(self, op: Operation, is_numeral: bool) -> bool:
+        return True  # refusals have many spellings
+
+
+Hooks(schema=_LockSchema()).attach_to(_mutex_step)
+Hooks(prepare=refuse_request_ids, schema=_LockSchema()).attach_to(_lock_step)
+Hooks(prepare=infer_owners, schema=_LockSchema()).attach_to(_reentrant_step)
+Hooks(prepare=refuse_request_ids, normalize=_normalize_tokens, schema=_LockSchema()).attach_to(_fenced_step)

@@ -7,8 +7,9 @@ was never written. Reads constrain nothing in an invocation, in an indeterminate
 without a result.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from typing import Final, NamedTuple, TypeGuard
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import ClassVar, Final, NamedTuple, TypeGuard
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.find_stale_reads import Observation, Update, stale_read_finder
+from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import (
     ILLEGAL,
     Illegal,
@@ -26,7 +28,9 @@ from splitbrain.checkers.models.model import (
     State,
     freeze_initial,
 )
+from splitbrain.checkers.models.parse_transactions import forget_reads
 from splitbrain.checkers.models.registers import cas_register
+from splitbrain.checkers.models.schema import LIST, MAP, NULL, Field, Schema
 
 Effects = dict[State, tuple[State | UnsetType, State | UnsetType]]
 MIN_CACHED_REGISTERS = 16
@@ -278,3 +282,38 @@ def _micro_ops_or_empty(operation: Operation) -> list[MicroOp]:
         return parse_micro_ops(operation)
     except ModelError:
         return []
+
+
+class _MultiRegisterSchema(Schema):
+    result_types: ClassVar = {"read": (MAP, LIST), "txn": (LIST, NULL)}
+
+    def list_typed_fields(self, op: Operation) -> Iterator[tuple[Field, Iterable[object]]]:
+        yield Field(op.f), _list_values(op, writes=False)
+
+    def list_written_values(self, op: Operation) -> Iterable[object]:
+        return _list_values(op, writes=True)
+
+    def list_initial_values(self, state: frozenset[tuple[State, State]]) -> Iterable[object]:
+        return dict(state).values()
+
+    def list_insertion_flags(self, op: Operation) -> list[bool]:
+        return [value is not None for value in _list_values(op, writes=True)]
+
+    def is_partial_read(self, read: Operation) -> bool:
+        return read.value is not None
+
+    def without_mistyped(self, op: Operation, is_well_typed: Callable[[object], bool]) -> Operation | None:
+        if op.f == "read" and are_pairs(op.result):
+            pairs = ((step.name, step.value) for step in parse_micro_ops(op))
+            return replace(op, result=tuple(filter(is_well_typed, pairs)))
+        return forget_reads(op, is_well_typed) if op.f == "txn" else None
+
+
+def _list_values(op: Operation, writes: bool) -> list[object]:
+    """Return the values that an operation wrote or read; none if it is malformed, which the step reports."""
+    with suppress(ModelError):
+        return [step.value for step in parse_micro_ops(op) if step.writes == writes and step.value is not UNSET]
+    return []
+
+
+Hooks(schema=_MultiRegisterSchema()).attach_to(_step)

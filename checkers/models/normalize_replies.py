@@ -1,4 +1,4 @@
-"""Normalize replies for the built-in models: `false` from an update, null from a `get`, fencing tokens, and more.
+"""Normalize replies for the built-in models: `false` from an update, null from a `get`, and other names of operations.
 
 Clients have several ways to report that an update had no effect, or that a key is missing. Custom models receive all
 replies as they were recorded.
@@ -17,13 +17,13 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.codes import INVOKE, NONE_CODE, OK, TYPE_BITS
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations, iter_outlines
-from splitbrain.checkers.history.display import UPDATES, format_value
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
+from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.hashable_values import FALSE, TRUE, Boolean
 from splitbrain.checkers.history.operation import Operation, Process
-from splitbrain.checkers.models.expand_queue_drains import DRAIN, expand_drains
-from splitbrain.checkers.models.model import Model, ModelError
-from splitbrain.checkers.models.property_models import BROADCAST, EVENTUAL_DATATYPES, FINAL_READ
+from splitbrain.checkers.models.hooks import hooks_of
+from splitbrain.checkers.models.model import Model
+from splitbrain.checkers.models.property_models import FINAL_READ
 
 CONDITIONAL: Final = frozenset({"cas", "acquire", "release"})
 """Operations that clients expect to fail. Null is a refusal if others return true, and 0 if others return 1."""
@@ -33,44 +33,52 @@ MISSING_STRING: Final = ""
 DELETES: Final = frozenset({"delete", "del", "remove"})
 REGISTER_SYNONYMS: Final = {"get": "read", "set": "write", "put": "write"}
 KV_SYNONYMS: Final = {"set": "put"}
-TOKEN_FIELD, TOKEN_LIKE_FIELD = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
 REFUSAL_PATTERN = r"(?i):?(fail(ed|ure)?|false|no|error|timeout|conflict|mismatch|busy|denied|refused|rejected)"
 
 
 def normalize_history(history: History, model: Model) -> History:
     """Return the history in the form that the built-in model expects; the same object if nothing changes. O(n).
 
+    Raises ModelError for a reply that the model's hook cannot parse.
+    """
+    return (hooks_of(model).normalize or normalize_replies)(history, model)
+
+
+def normalize_replies(
+    history: History,
+    model: Model,
+    *,
+    synonyms: Mapping[str, str] | None = None,
+    acknowledged: str = "",
+    zero_may_refuse: bool = True,
+) -> History:
+    """Return the history with the conventions applied that built-in models share.
+
     An update that returned `false` had no effect, so it is marked as failed, and a cas as a mismatch. This does not
     apply if booleans are also written, since some clients return the previous value.
 
     In the `kv` model, a missing key reads as "", even if the system returns null. `delete` writes "" there, and null to
-    a register. Raises ModelError for a fencing token or a `drain` that cannot be parsed. A parsed token becomes the
-    result of its `acquire`, and a drain becomes a series of dequeues. A `broadcast` is an `add`, and a `final-read` a
-    `read`. To a register, `get` is a read, and `set` and `put` are writes; to `kv`, `set` is a `put`.
+    a register. To a register, `get` is a read, and `set` and `put` are writes; to `kv`, `set` is a `put`.
+
+    - `synonyms` maps other names of operations to the model's own, for a model that is neither of these.
+    - `acknowledged` names an update whose reply `true` is dropped, since the step would take it for a value.
+    - `zero_may_refuse` is false if 0 and 1 are values, even as the only replies to a CONDITIONAL operation.
     """
-    unknown = _operation_names(history) - model.operations
-    if synonyms := find_synonyms(unknown, model.operations):
-        history = replace_operations(
-            history, [replace(op, f=synonyms[op.f]) if op.f in synonyms else op for op in history]
-        )
+    unknown = operation_names(history) - model.operations
+    names = find_synonyms(unknown, model.operations) if synonyms is None else synonyms
+    if not unknown.isdisjoint(names):
+        history = replace_operations(history, [_rename(op, names[op.f]) if op.f in names else op for op in history])
     if unknown & DELETES and model.operations & {"put", "write"} and "txn" not in model.operations:
         f = "put" if "put" in model.operations else "write"
         history = replace_operations(history, [_as_write(op, f) if op.f in DELETES else op for op in history])
-    if model.datatype in EVENTUAL_DATATYPES and unknown & {BROADCAST, FINAL_READ}:
-        history = replace_operations(history, [_as_add_or_read(op, model) for op in history])
-    operations = history.operations
-    if _may_need_normalizing(operations, model):
-        normalized = _mark_refusals_failed(list(operations), model)
-        if model.datatype == "counter":  # the model would take `true` for the new total
-            normalized = [replace(op, result=None) if op.f == "add" and op.result == TRUE else op for op in normalized]
-        history = replace_operations(history, _replace_nulls(normalized) if "get" in model.operations else normalized)
-    if model.datatype == "fenced-lock" and any(map(_needs_token_parsing, iter_outlines(history.operations))):
-        history = replace_operations(
-            history, [_normalize_token(op, history) if _needs_token_parsing(op) else op for op in history]
-        )
-    if DRAIN in unknown and "dequeue" in model.operations:
-        history = expand_drains(history, _size_upper_bound(model.initial))
-    return history
+    if not _may_need_normalizing(history.operations, model, drops_true=bool(acknowledged)):
+        return history
+    normalized = _mark_refusals_failed(list(history.operations), zero_may_refuse)
+    if acknowledged:
+        normalized = [
+            replace(op, result=None) if op.f == acknowledged and op.result == TRUE else op for op in normalized
+        ]
+    return replace_operations(history, _replace_nulls(normalized) if "get" in model.operations else normalized)
 
 
 def find_synonyms(names: Collection[str], known: Collection[str]) -> dict[str, str]:
@@ -81,13 +89,9 @@ def find_synonyms(names: Collection[str], known: Collection[str]) -> dict[str, s
     return {name: synonyms[name] for name in names if name in synonyms and name not in known}
 
 
-def _operation_names(history: History) -> set[str]:
+def operation_names(history: History) -> set[str]:
+    """Return the names of the history's operations, without building all of them."""
     return set(map(attrgetter("f"), history.columns.examples))
-
-
-def _size_upper_bound(state: object) -> int:
-    """Return an upper bound on the number of values in the state of any kind of queue."""
-    return max(1, sum(map(_size_upper_bound, state))) if isinstance(state, tuple | frozenset) else 1
 
 
 def _as_write(delete: Operation, f: str) -> Operation:
@@ -97,11 +101,9 @@ def _as_write(delete: Operation, f: str) -> Operation:
     return replace(delete, f=f, value=None, result=None, echoed=False, recorded_as="delete")
 
 
-def _as_add_or_read(op: Operation, model: Model) -> Operation:
-    """Convert a set's `broadcast` to an `add`, and a `final-read` to a `read`."""
-    if op.f == FINAL_READ:
-        return replace(op, f="read", recorded_as=FINAL_READ)
-    return replace(op, f="add") if op.f == BROADCAST and model.datatype == "set" else op
+def _rename(op: Operation, f: str) -> Operation:
+    """Return the operation under the name `f`. A `final-read` stays marked, since eventual consistency needs that."""
+    return replace(op, f=f, recorded_as=FINAL_READ) if op.f == FINAL_READ else replace(op, f=f)
 
 
 def mark_final_reads(history: History, final_events: Collection[tuple[int, Process]]) -> History:
@@ -116,43 +118,6 @@ def mark_final_reads(history: History, final_events: Collection[tuple[int, Proce
     ranks = set(marked.values())
     operations = [replace(op, recorded_as=FINAL_READ) if op.call_rank in ranks else op for op in history]
     return replace_operations(history, operations)
-
-
-def parse_token(reply: object) -> int | None:
-    """Return the fencing token in a reply, or None.
-
-    The token is an integer, a string of digits, the only such element of a list, or a suitably named field of a map.
-    """
-    if isinstance(reply, str | bytes):
-        return int(reply) if reply.isascii() and reply.isdigit() and len(reply) < 100 else None
-    if isinstance(reply, Mapping):
-        named = [value for name, value in reply.items() if re.search(TOKEN_FIELD, str(name))]
-        reply = tuple(named or (value for name, value in reply.items() if re.search(TOKEN_LIKE_FIELD, str(name))))
-    if isinstance(reply, tuple):
-        tokens = [token for token in map(parse_token, reply) if token is not None]
-        return tokens[0] if len(tokens) == 1 else None
-    return reply if type(reply) is int else None
-
-
-def _needs_token_parsing(op: Operation) -> bool:
-    """Return whether a successful `acquire` carries its token in any form other than an integer result."""
-    if op.f != "acquire" or op.status != "ok":
-        return False
-    return op.version is not None if _is_bare_acknowledgement(op) else type(op.result) is not int
-
-
-def _is_bare_acknowledgement(op: Operation) -> bool:
-    """Return whether the result only signals success: null, true, or an echo of the argument."""
-    return op.result is None or op.result == TRUE or op.echoed or (op.result == op.value and type(op.result) is not int)
-
-
-def _normalize_token(op: Operation, history: History) -> Operation:
-    """Return the `acquire` with its fencing token as its result. Raises ModelError if there is no token."""
-    token = op.version if _is_bare_acknowledgement(op) else parse_token(op.result)
-    if token is None:
-        expected = 'expected a fencing token such as 34, "34" or {"token": 34}; the model `lock` needs none'
-        raise ModelError(f"{history.where(op)}: acquire returned {format_value(op.result)}; {expected}")
-    return replace(op, result=token, echoed=False)
 
 
 def replace_operations(history: History, operations: Sequence[Operation]) -> History:
@@ -175,7 +140,7 @@ def _replace_nulls(operations: Iterable[Operation]) -> list[Operation]:
     ]
 
 
-def _mark_refusals_failed(operations: Sequence[Operation], model: Model) -> list[Operation]:
+def _mark_refusals_failed(operations: Sequence[Operation], zero_may_refuse: bool) -> list[Operation]:
     """Mark as failed every update whose reply says that it had no effect."""
     updates = [op for op in operations if op.f in REFUSABLE]
     replies: dict[str, set[object]] = {}
@@ -183,7 +148,9 @@ def _mark_refusals_failed(operations: Sequence[Operation], model: Model) -> list
         if op.status == "ok":
             replies.setdefault(op.f, set()).add(op.result)
     writes_booleans = any(_has_boolean(op.value) for op in interruptible(updates))
-    refusals = {f: _find_refusal_replies(f, results, writes_booleans, model) for f, results in replies.items()}
+    refusals = {
+        f: _find_refusal_replies(f, results, writes_booleans, zero_may_refuse) for f, results in replies.items()
+    }
     return [
         replace(op, status="fail", error="mismatch" if op.f == "cas" else "refused")
         if op.status == "ok" and op.f in refusals and op.result in refusals[op.f]
@@ -193,7 +160,7 @@ def _mark_refusals_failed(operations: Sequence[Operation], model: Model) -> list
 
 
 def _find_refusal_replies(
-    f: str, replies: Collection[object], writes_booleans: bool, model: Model
+    f: str, replies: Collection[object], writes_booleans: bool, zero_may_refuse: bool
 ) -> frozenset[object]:
     """Return the replies to operation `f` that mean that it had no effect.
 
@@ -205,8 +172,7 @@ def _find_refusal_replies(
         refusals.append(None)
     numbers = {reply for reply in replies if type(reply) is int}
     affirmed = TRUE in replies or 1 in numbers
-    # A fenced lock is excluded, since there 0 and 1 are tokens.
-    if f in CONDITIONAL and affirmed and numbers <= {0, 1} and model.datatype != "fenced-lock":
+    if f in CONDITIONAL and affirmed and numbers <= {0, 1} and zero_may_refuse:
         refusals.append(0)
     return frozenset(refusals)
 
@@ -236,7 +202,7 @@ def _has_boolean(value: object) -> bool:
     return type(value) is Boolean or (isinstance(value, tuple) and any(type(item) is Boolean for item in value))
 
 
-def _may_need_normalizing(operations: Sequence[Operation], model: Model) -> bool:
+def _may_need_normalizing(operations: Sequence[Operation], model: Model, drops_true: bool) -> bool:
     """Return whether any reply may need normalizing, without building all operations of a long history."""
     has_strings = "get" in model.operations
     if not isinstance(operations, RecordedOperations):
@@ -247,7 +213,7 @@ def _may_need_normalizing(operations: Sequence[Operation], model: Model) -> bool
         return Boolean in map(type, map(attrgetter("result"), operations))
     recording = operations.recording
     code, value, names, table = recording.code, recording.value, recording.names, recording.table
-    unusual = [*filter(table.has, (FALSE, TRUE) if model.datatype == "counter" else (FALSE,))]
+    unusual = [*filter(table.has, (FALSE, TRUE) if drops_true else (FALSE,))]
     conditional = [*unusual, 0, *([None] if table.has(TRUE) else [])]
     suspects = {
         number << TYPE_BITS | OK: {table.code(reply) for reply in (conditional if name in CONDITIONAL else unusual)}

@@ -1,9 +1,10 @@
 """Parse and validate the steps of a transaction, which Elle calls micro-operations."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
@@ -50,6 +51,14 @@ def steps_with_raw_reads(operation: Operation, are_lists: bool) -> list[Transact
 def recorded_steps(operation: Operation) -> object:
     """Return the steps in the reply of a transaction, or those in its invocation if the reply has none."""
     return operation.value if operation.status != "ok" or operation.result is None else operation.result
+
+
+def forget_reads(operation: Operation, should_keep: Callable[[object], bool]) -> Operation:
+    """Return the transaction with no value in the steps that should not be kept, so that they constrain nothing."""
+    steps = recorded_steps(operation)
+    if not isinstance(steps, tuple):
+        return replace(operation, result=None)
+    return replace(operation, result=tuple(step if should_keep(step) else step[:2] for step in steps))
 
 
 def get_action(step: object) -> str | None:

@@ -5,7 +5,9 @@ They have no step. `checkers.properties` checks them directly.
 
 from typing import NoReturn
 
+from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.model import Model, ModelError, State
 
 TOTAL_QUEUE, LOG = "total-queue", "log"
@@ -33,9 +35,24 @@ def log(initial: object = None) -> Model:
     return _build_model(LOG, initial, LOG_OPERATIONS)
 
 
+def choose_consistency(history: History, model: Model, requested: str | None) -> str | None:
+    """Return the consistency to check, or None for the model's own. Raises ModelError if it cannot be checked."""
+    hooks = hooks_of(model)
+    if requested is None:
+        names = hooks.implies_eventual
+        return EVENTUAL if names and any(op.f in names for op in history.columns.examples) else None
+    if requested not in CONSISTENCIES:
+        raise ModelError(f"no consistency named {requested!r}; expected one of {', '.join(CONSISTENCIES)}")
+    is_weaker = is_property_model(model) or hooks.claim or hooks.has_isolation_levels(model)
+    if is_weaker or (requested == EVENTUAL and not hooks.eventual):
+        advice = "omit it, or use the model set or counter"
+        raise ModelError(f"{history.source}: --consistency {requested} is not for the model {model.name}; {advice}")
+    return requested
+
+
 def eventual(model: Model) -> Model:
     """Return the eventually consistent form of a built-in set or counter."""
-    name = f"{EVENTUAL}-{model.datatype}"
+    name = hooks_of(model).eventual
     return Model(name, model.initial, _refuse_step, datatype=name, operations=frozenset({"add", "read"}))
 
 

@@ -1,7 +1,7 @@
 """Queue and stack models. A dequeue or pop returns null if the collection is empty."""
 
 from bisect import bisect
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from numbers import Number
 from typing import Any, Final
@@ -9,7 +9,14 @@ from typing import Any, Final
 from splitbrain.checkers.history.hashable_values import UNSEEN
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.collection_helpers import INSERTIONS, as_items, collection_satisfiable
+from splitbrain.checkers.models.expand_queue_drains import (
+    normalize_drains,
+    question_drain_order,
+    stricter_drain_histories,
+)
+from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, Step, freeze_initial
+from splitbrain.checkers.models.schema import Schema
 
 QUEUES: Final = ("queue", "stack", "priority-queue", "unordered-queue")
 Values = tuple[Any, ...]
@@ -60,14 +67,6 @@ def _make_model(
 def starts_empty(model: Model) -> bool:
     """Return whether a queue or stack model initially holds no values."""
     return model.initial == ((frozenset(), 0) if model.datatype == "unordered-queue" else ())
-
-
-def initial_values(model: Model) -> Sequence[State]:
-    """Return the values that any kind of queue or stack holds at first."""
-    state = model.initial
-    assert isinstance(state, tuple)
-    is_unordered = len(state) == 2 and isinstance(state[0], frozenset) and state[1] == 0
-    return [value for value, _ in state[0]] if is_unordered else state
 
 
 def merge_unobserved_values(model: Model, operations: Sequence[Operation]) -> Model:
@@ -185,3 +184,16 @@ def _make_values_of(initial: State) -> Callable[[Operation], tuple[State, ...] |
         return None if value in initial_values else (value,)
 
     return values_of
+
+
+class _BagSchema(Schema):
+    def list_initial_values(self, state: Values) -> Iterable[object]:
+        is_bag = len(state) == 2 and isinstance(state[0], frozenset)  # a user may have replaced the initial state
+        return [value for value, _ in state[0]] if is_bag else state
+
+
+_QUEUE_HOOKS = Hooks(
+    normalize=normalize_drains, question_witness=question_drain_order, stricter_histories=stricter_drain_histories
+)
+_QUEUE_HOOKS.attach_to(_queue_step, _priority_step)
+replace(_QUEUE_HOOKS, schema=_BagSchema()).attach_to(_unordered_step)

@@ -5,6 +5,8 @@ from collections.abc import Callable, Iterable
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.find_stale_reads import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
@@ -210,3 +212,15 @@ def cas_argument(operation: Operation) -> tuple[State, State]:
     if isinstance(operation.value, tuple) and len(operation.value) == 2:
         return operation.value
     raise ModelError(f"cas takes [old, new], not {operation.value!r}")
+
+
+def require_cas_pairs(history: History) -> None:
+    """Raise ModelError for the first cas whose argument is not [old, new]."""
+    operations = history.operations
+    examples: Iterable[Operation] = history.columns.examples
+    if isinstance(operations, RecordedOperations):
+        examples = operations.without_simple_pair("cas")
+    for op in examples:
+        if op.f == "cas" and not (isinstance(op.value, tuple) and len(op.value) == 2):
+            problem = f"cas takes [old, new], not {op.value!r}"
+            raise ModelError(f"{history.where(op)}: {problem}; if they are in two fields, use --field cas=OLD,NEW")

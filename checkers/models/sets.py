@@ -1,13 +1,19 @@
 """The set model: add, remove, contains and read."""
 
-from collections.abc import Hashable, Set
+from collections.abc import Hashable, Iterable, Iterator, Set
+from functools import partial
+from typing import ClassVar
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.collection_helpers import as_elements, collection_satisfiable, find_duplicate
+from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Projections, State, freeze_initial
+from splitbrain.checkers.models.normalize_replies import normalize_replies
+from splitbrain.checkers.models.property_models import BROADCAST, FINAL_READ
 from splitbrain.checkers.models.registers import register
+from splitbrain.checkers.models.schema import LIST, NULL, NUMBER, Field, Schema, type_of
 from splitbrain.checkers.models.set_anomalies_and_order import READS, ElementPair, order_by_reads, set_anomaly_finder
 from splitbrain.checkers.models.set_contains_anomalies_and_order import order_by_elements, parse_contains_result
 
@@ -78,3 +84,23 @@ def _make_element_projections(initial: State) -> Projections:
         model=model,
         project=project,
     )
+
+
+class _SetSchema(Schema):
+    result_types: ClassVar = {"read": (LIST, NULL), "contains": (NUMBER,)}
+    reads_elements = True
+
+    def list_typed_fields(self, op: Operation) -> Iterator[tuple[Field, Iterable[object]]]:
+        if op.f == "read" and type_of(op.result) == LIST:
+            yield Field(op.f), op.result if isinstance(op.result, tuple) else sorted(op.result, key=repr)
+
+    def list_insertion_flags(self, op: Operation) -> list[bool]:
+        return [op.f == "add"] if op.f in ("add", "remove") else []
+
+
+Hooks(
+    eventual="eventual-set",
+    implies_eventual=frozenset({BROADCAST}),
+    normalize=partial(normalize_replies, synonyms={BROADCAST: "add", FINAL_READ: "read"}),
+    schema=_SetSchema(),
+).attach_to(_set_step)

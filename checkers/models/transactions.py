@@ -4,15 +4,25 @@ The models execute one transaction at a time, which defines strict serializabili
 much faster than a search does, and also checks weaker isolation levels.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from enum import Enum
 from typing import Any
 
 from msgspec import UNSET
 
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
-from splitbrain.checkers.models.parse_transactions import TransactionStep, get_action, parse_transaction, recorded_steps
+from splitbrain.checkers.models.parse_transactions import (
+    TransactionStep,
+    forget_reads,
+    get_action,
+    parse_steps,
+    parse_transaction,
+    recorded_steps,
+)
+from splitbrain.checkers.models.schema import LIST, NULL, Field, Schema
 
 LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
 Store = frozenset[tuple[State, Any]]
@@ -49,12 +59,7 @@ def get_register(store: Mapping[State, object], key: State) -> object:
     return store.get(key, store.get(_Keys.OTHERS))
 
 
-def is_transactional(model: Model) -> bool:
-    """Return whether the model is list-append or rw-register, judging by its step function."""
-    return model.step in (_list_append_step, _rw_register_step)
-
-
-def has_isolation_levels(model: Model) -> bool:
+def _has_isolation_levels(model: Model) -> bool:
     """Return whether isolation levels can be checked: the model is rw-register, or list-append with empty lists."""
     return model.step is _rw_register_step or (model.step is _list_append_step and not model.initial)
 
@@ -111,3 +116,51 @@ def _execute_steps(state: Store, steps: Iterable[TransactionStep], *, are_lists:
             if value != (store.get(key, ()) if are_lists else get_register(store, key)):
                 return ILLEGAL
     return frozenset((store | {key: (*store.get(key, ()), *elements) for key, elements in appended.items()}).items())
+
+
+class _TransactionSchema(Schema):
+    def __init__(self, *, are_lists: bool) -> None:
+        self._are_lists = are_lists
+
+    def list_typed_fields(self, op: Operation) -> Iterator[tuple[Field, Iterable[object]]]:
+        if _has_no_steps(op):
+            yield Field(op.f, (LIST,)), (op.result,)
+            return
+        values = self._list_values(recorded_steps(op), writes=False)
+        if self._are_lists:
+            yield Field(op.f, (LIST, NULL)), values
+            values = [element for value in values if isinstance(value, tuple) for element in value]
+        yield Field(op.f), values
+
+    def list_written_values(self, op: Operation) -> Iterable[object]:
+        return self._list_values(op.value if _has_no_steps(op) else recorded_steps(op), writes=True)
+
+    def list_initial_values(self, state: Store) -> Iterable[object]:
+        values = dict(state).values()
+        return [element for elements in values for element in elements] if self._are_lists else values
+
+    def may_be_spelling(self, op: Operation, is_numeral: bool) -> bool:
+        return _has_no_steps(op)  # the reply may be the client's marker for a commit or an abort
+
+    def without_mistyped(self, op: Operation, is_well_typed: Callable[[object], bool]) -> Operation | None:
+        return None if _has_no_steps(op) else forget_reads(op, is_well_typed)
+
+    def _list_values(self, steps: object, writes: bool) -> list[object]:
+        """Return the values that the steps wrote or read; none if they are malformed, which the model reports."""
+        with suppress(ModelError):
+            known = (step for step in parse_steps(steps, self._are_lists) if step.value is not UNSET)
+            return [step.value for step in known if (step.action != "r") == writes]
+        return []
+
+
+def _has_no_steps(op: Operation) -> bool:
+    """Return whether a transaction was answered with something other than a list."""
+    return op.status == "ok" and op.f == "txn" and not isinstance(op.result, tuple | None)
+
+
+Hooks(has_isolation_levels=_has_isolation_levels, schema=_TransactionSchema(are_lists=True)).attach_to(
+    _list_append_step
+)
+Hooks(has_isolation_levels=_has_isolation_levels, schema=_TransactionSchema(are_lists=False)).attach_to(
+    _rw_register_step
+)

@@ -25,7 +25,9 @@ from splitbrain.checkers.models.custom_model_mistakes import (
     snapshot,
     suggest_hashable,
 )
+from splitbrain.checkers.models.hooks import Hooks, hooks_of
 from splitbrain.checkers.models.model import Hints, Projections, freeze_initial
+from splitbrain.checkers.models.registers import require_cas_pairs
 
 # the first 32 calls of a user's step are repeated, then every 16th
 INITIAL_PURITY_CHECKS, PURITY_CHECK_INTERVAL = 32, 16
@@ -109,6 +111,19 @@ def _drop_stale_hints(model: Model) -> Model:
         name: HINT_DEFAULTS[name] for name in stale if getattr(model, name) == getattr(original, name)
     }
     return replace(model, **unset) if unset else model
+
+
+def require_known_operations(history: History, model: Model) -> None:
+    """Raise ModelError for an operation that the model's hints rule out: an unknown name, or a malformed cas."""
+    if not model.operations:
+        return
+    for operation in history.columns.examples:
+        if operation.f not in model.operations:
+            names = ", ".join(sorted(model.operations))
+            where = history.where(operation)
+            raise ModelError(f"{where}: model {model.name} has no operation {operation.f!r}; it has {names}")
+    if model.single_value or model.versioned:
+        require_cas_pairs(history)
 
 
 @contextmanager
@@ -207,6 +222,11 @@ class BuiltInStep(msgspec.Struct, frozen=True):
     """The step of a built-in model. Steps of equal models compare equal, so that they can share cached transitions."""
 
     model: Model
+
+    @property
+    def model_hooks(self) -> Hooks:
+        """The hooks of the wrapped step, for `hooks_of`."""
+        return hooks_of(self.model)
 
     def __call__(self, state: State, operation: Operation) -> State | Illegal:
         try:

@@ -7,6 +7,7 @@ ruled out by an anomaly whose proof has been verified against the recorded opera
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import cast
 
 import msgspec
 
@@ -38,6 +39,11 @@ SEARCH_STEPS, SEARCH_STEPS_PER_TRANSACTION = 1_000_000, 500  # the step budget o
 _SEARCH_TIME_SHARE = 0.2  # of the remaining time, for a search that does not get the whole budget
 _TRIAL_TIME_SHARE = 0.5  # of a search's time, for the orders in which commits respect real time
 _MORE_TIME_HINT = "a longer time limit may decide it"
+
+
+def check_transactions(history: History, model: Model, isolation: str | None, meter: Meter) -> Result:
+    """Return the result of `check_isolation` for a model that has isolation levels."""
+    return check_isolation(history, built_in_name(model), isolation, meter, cast(Store, model.initial))
 
 
 def check_isolation(

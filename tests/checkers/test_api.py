@@ -1,9 +1,12 @@
 """The entry: verdicts, keys, what a result says, and how it is merged."""
 
+import dataclasses
 import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import ClassVar
 
 import pytest
 from msgspec.structs import replace
@@ -23,6 +26,9 @@ from splitbrain.checkers import (
     models,
 )
 from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
+from splitbrain.checkers.models.hooks import Hooks
+from splitbrain.checkers.models.normalize_replies import normalize_replies
+from splitbrain.checkers.models.schema import NUMBER, Schema
 from support import ROOT
 
 
@@ -279,3 +285,61 @@ def test_a_result_lists_the_unfinished_operations_of_all_keys():
     writes = [Operation(process=key, f="write", key=key, value=5, call_time=0) for key in (1, 2)]
     reads = [Operation(process=key + 2, f="read", key=key, result=5, call_time=1, return_time=2) for key in (1, 2)]
     assert {(op.f, op.key) for op in check(writes + reads, "register").unfinished} == {("write", 1), ("write", 2)}
+
+
+def make_gauge() -> Model:
+    """Return a model of the highest value reported, with hooks, as a file in `checkers.models` would define it."""
+
+    def step(highest, one):
+        if one.f == "report":
+            return max(highest, one.value)
+        return highest if one.status != "ok" or one.result == highest else ILLEGAL
+
+    def refuse_negative(history):
+        if any(one.f != "peak" and one.value < 0 for one in history):
+            raise ModelError("negative")
+        return history
+
+    class GaugeSchema(Schema):
+        result_types: ClassVar = {"peak": (NUMBER,)}
+
+    step.__module__ = f"{models.__name__}.gauge"
+    Hooks(
+        prepare=refuse_negative,
+        normalize=partial(normalize_replies, synonyms={"sample": "report"}),
+        schema=GaugeSchema(),
+        question_witness=lambda _, __, witness: "overflow?" if any(one.value == 255 for one in witness) else "",
+        explain_vacuity=lambda history: "" if any(one.f == "peak" for one in history) else "no peak",
+        claim="no peak was missed",
+    ).attach_to(step)
+    return Model("gauge", 0, step, operations=frozenset({"report", "peak"}), reads=frozenset({"peak"}))
+
+
+def sample_and_peak(value: int, *peaks: object) -> list[Operation]:
+    reads = [op("peak", None, 2 * n, 2 * n + 1, result=peak) for n, peak in enumerate(peaks, 1)]
+    return [op("sample", value, 0, 1), *reads]
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        (sample_and_peak(5, 5), {"verdict": "valid", "reason": "no peak was missed (2 operations)"}),
+        (sample_and_peak(5, 0), {"verdict": "invalid"}),
+        (sample_and_peak(5), {"verdict": "unknown", "reason": "no peak"}),
+        (sample_and_peak(255, 255), {"verdict": "unknown", "question": "overflow?"}),
+        (sample_and_peak(5, "5"), {"verdict": "unknown", "engine": "types"}),
+        (sample_and_peak(5, 5, "x"), {"verdict": "invalid", "engine": "types"}),
+    ],
+    ids=["claim", "violation", "vacuity", "witness", "mistyped reply", "corrupt reply"],
+)
+def test_a_new_model_needs_only_its_hooks(history: list[Operation], expected: dict[str, str]) -> None:
+    result = check(history, make_gauge())
+    assert {name: getattr(result, name) for name in expected} == expected
+
+
+def test_hooks_follow_the_step() -> None:
+    gauge, history = make_gauge(), sample_and_peak(-1, 0)
+    with pytest.raises(ModelError, match="negative"):
+        check(history, dataclasses.replace(gauge, name="renamed"))
+    with pytest.raises(ModelError, match="no operation 'sample'"):
+        check(history, dataclasses.replace(gauge, step=lambda state, one: gauge.step(state, one)))
