@@ -10,7 +10,6 @@ from splitbrain.checkers.history.columnar.bulk_array_helpers import (
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
 from splitbrain.checkers.linearizability import completion_order as completion_order
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.queues_and_stack import QUEUES
 from splitbrain.checkers.models.validating_wrapper import is_built_in
 
 
@@ -32,7 +31,7 @@ def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:
         examples, example_of = columns.kinds, columns.kind
     else:
         # These outcomes always matter to a built-in data type, which saves most calls.
-        relevant_statuses = ("ok", "info") if model.datatype in QUEUES else ("ok",) if model.datatype else ()
+        relevant_statuses = () if not model.datatype else ("ok",) if model.reads else ("ok", "info")
         indexes = array(
             "q", [n for n, op in enumerate(operations) if op.status in relevant_statuses or model.is_relevant(op)]
         )

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.models.model import Model, Step
+from splitbrain.checkers.models.model import Model, State, Step
 from splitbrain.checkers.models.schema import Schema
 
 
@@ -46,6 +46,15 @@ class Hooks:
 
     claim: str = ""
     """What a valid verdict proves, if that is less than linearizability."""
+
+    has_pairs: Callable[[Model], bool] = lambda _: False
+    """Whether a counterexample may lose its early pairs of an operation and the one that undoes it."""
+
+    pair_name: Callable[[Operation], State] = lambda _: None
+    """Returns what the two operations of such a pair have in common."""
+
+    has_slow_rules: bool = False
+    """Whether the compiled search rejects a long history sooner than `find_anomaly` does."""
 
     def attach_to(self, *steps: Step) -> None:
         """Make these the hooks of every model that has one of the step functions."""

@@ -17,6 +17,7 @@ In all of them, an indeterminate `acquire` may hold the lock from its call onwar
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 from typing import ClassVar
 
 from msgspec.structs import replace
@@ -263,7 +264,13 @@ class _LockSchema(Schema):
         return True  # refusals have many spellings
 
 
-Hooks(schema=_LockSchema()).attach_to(_mutex_step)
-Hooks(prepare=refuse_request_ids, schema=_LockSchema()).attach_to(_lock_step)
+Hooks(schema=_LockSchema(), has_pairs=lambda _: True).attach_to(_mutex_step)
+Hooks(
+    prepare=refuse_request_ids,
+    schema=_LockSchema(),
+    has_pairs=lambda model: model.initial is None,
+    pair_name=attrgetter("value"),
+    has_slow_rules=True,
+).attach_to(_lock_step)
 Hooks(prepare=infer_owners, schema=_LockSchema()).attach_to(_reentrant_step)
 Hooks(prepare=refuse_request_ids, normalize=_normalize_tokens, schema=_LockSchema()).attach_to(_fenced_step)

@@ -193,7 +193,11 @@ class _BagSchema(Schema):
 
 
 _QUEUE_HOOKS = Hooks(
-    normalize=normalize_drains, question_witness=question_drain_order, stricter_histories=stricter_drain_histories
+    normalize=normalize_drains,
+    question_witness=question_drain_order,
+    stricter_histories=stricter_drain_histories,
+    has_pairs=starts_empty,
+    pair_name=lambda op: op.result if op.f == "dequeue" else op.value,
 )
 _QUEUE_HOOKS.attach_to(_queue_step, _priority_step)
 replace(_QUEUE_HOOKS, schema=_BagSchema()).attach_to(_unordered_step)

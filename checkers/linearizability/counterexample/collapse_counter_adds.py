@@ -34,6 +34,11 @@ class Total(NamedTuple):
         return f"between {low} and {high}" if low < high else f"{low}"
 
 
+def can_summarize(model: Model) -> bool:
+    """Return whether `summarize_additions` applies to counterexamples of this model."""
+    return model.datatype == "counter"
+
+
 def summarize_additions(example: Subhistory, explanation: str, initial: int, meter: Meter) -> tuple[Subhistory, str]:
     """Return a short counterexample with the same contradiction and its explanation, or the given ones.
 

@@ -17,7 +17,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.models import Model, State
-from splitbrain.checkers.models.queues_and_stack import starts_empty
+from splitbrain.checkers.models.hooks import hooks_of
 
 Pair = tuple[int, int]
 _GROWTH = 4
@@ -25,9 +25,7 @@ _GROWTH = 4
 
 def has_pairs(model: Model) -> bool:
     """Return whether matched pairs can be deleted from histories of this model."""
-    if model.datatype in ("queue", "priority-queue", "unordered-queue"):
-        return starts_empty(model)
-    return model.datatype == "mutex" or (model.datatype == "lock" and model.initial is None)
+    return bool(model.datatype) and hooks_of(model).has_pairs(model)  # an altered model has no data type
 
 
 def drop_early_pairs(history: History, model: Model, is_rejected: Callable[[History], bool]) -> History:
@@ -51,9 +49,9 @@ def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
     """
     returned = [~code for code in interruptible(history.columns.events) if code < 0]
     adds, removals = defaultdict[State, list[int]](list), defaultdict[State, list[int]](list)
-    pairs, is_mutex = list[Pair](), model.datatype == "mutex"
+    pairs, pair_name = list[Pair](), hooks_of(model).pair_name
     for index, op in zip(returned, iter_outlines(history.at(returned)), strict=True):
-        name = None if is_mutex else op.result if op.f == "dequeue" else op.value
+        name = pair_name(op)
         if op.status != "ok":
             continue
         if name is None and op.f == "dequeue":

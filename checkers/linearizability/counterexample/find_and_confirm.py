@@ -15,7 +15,7 @@ from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability import wing_gong
 from splitbrain.checkers.linearizability.counterexample import selection_strategies
-from splitbrain.checkers.linearizability.counterexample.collapse_counter_adds import summarize_additions
+from splitbrain.checkers.linearizability.counterexample.collapse_counter_adds import can_summarize, summarize_additions
 from splitbrain.checkers.linearizability.counterexample.drop_matched_pairs import drop_early_pairs, has_pairs
 from splitbrain.checkers.linearizability.counterexample.explain import format_sentence
 from splitbrain.checkers.linearizability.counterexample.minimize import MAX_EXHAUSTIVE_CUTS, Oracle, Subhistory
@@ -147,7 +147,7 @@ def _run_wing_gong(example: Subhistory, meter: Meter) -> Answer:
 
 def _shorten(example: Subhistory, explanation: str, model: Model, meter: Meter) -> tuple[Subhistory, str]:
     """Shorten the counterexample of a counter, lock or queue in the way that is specific to its data type."""
-    if model.datatype == "counter" and isinstance(model.initial, int):
+    if can_summarize(model) and isinstance(model.initial, int):
         return summarize_additions(example, explanation, model.initial, meter)
     if len(example.operations) > MAX_EXHAUSTIVE_CUTS and has_pairs(example.model):
         oracle = Oracle(example.model, meter.part(share=MINIMIZATION_SHARE), STEPS_PER_TEST)

@@ -15,6 +15,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.linearizability.counterexample.cas_enabling_writes import add_enabling_writes
+from splitbrain.checkers.linearizability.counterexample.collapse_counter_adds import can_summarize
 from splitbrain.checkers.linearizability.counterexample.explain import explain_subhistory, explain_version_conflict
 from splitbrain.checkers.linearizability.counterexample.minimize import (
     MAX_EXHAUSTIVE_CUTS,
@@ -138,7 +139,7 @@ def _minimize_anomaly(
         core, core_oracle = extended, oracle
     if len(history) > MAX_SHORT_HISTORY:  # the rules have been run on it already
         oracle = oracle.with_model(dataclasses.replace(model, find_anomaly=None))
-    is_long_counter = model.datatype == "counter" and len(core) > MAX_SHORT_HISTORY  # it is summarized later instead
+    is_long_counter = can_summarize(model) and len(core) > MAX_SHORT_HISTORY  # it is summarized later instead
     if not (is_long_counter or core_oracle.rejects(core)) or not is_first_failure(history, known_at, decision, oracle):
         return None
     if is_long_counter:

@@ -8,6 +8,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.linearizability.counterexample.minimize import Oracle
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.hooks import hooks_of
 
 MAX_BISECTED_OPERATIONS = 20_000  # above this, the failing prefix need not be the shortest
 MAX_SHORT_HISTORY = 1000  # operations; above this, repeated work on the whole history is avoided
@@ -51,7 +52,7 @@ def find_shortest_failing_prefix(
     returned = list_by_return(history)
     high = returned.index(blocked)
     low = high if is_prefix_minimal(decision, oracle.model) or len(history) > MAX_BISECTED_OPERATIONS else 0
-    if len(history) > MAX_SHORT_HISTORY and oracle.model.datatype == "lock":  # its search is faster than its rules
+    if len(history) > MAX_SHORT_HISTORY and oracle.model.datatype and hooks_of(oracle.model).has_slow_rules:
         without_rules = oracle.with_model(dataclasses.replace(oracle.model, find_anomaly=None))
         oracle = without_rules if without_rules.rejects(history.prefix(blocked)) else oracle
     best = oracle.decide(history.prefix(blocked))
