@@ -1,17 +1,19 @@
 """The built-in models, and lookup by name: `from splitbrain.checkers import models`."""
 
 from collections.abc import Callable, Mapping
+from functools import cache
 from typing import Any
 
 from splitbrain.checkers.models.bank import bank
 from splitbrain.checkers.models.counter import counter
 from splitbrain.checkers.models.guess import guess
+from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.kv import kv, kv_unsplit
 from splitbrain.checkers.models.locks import fenced_lock, lock, mutex, reentrant_lock
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, NotApplicableError, State, Step
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
-from splitbrain.checkers.models.property_models import log, total_queue
+from splitbrain.checkers.models.property_models import EVENTUAL, is_property_model, log, total_queue
 from splitbrain.checkers.models.queues_and_stack import priority_queue, queue, stack, unordered_queue
 from splitbrain.checkers.models.register_with_revisions import may_be_counts, revision_register
 from splitbrain.checkers.models.registers import cas_argument, cas_register, register, saw_mismatch, versioned_register
@@ -95,3 +97,16 @@ def get(name: str, initial: object = None) -> Model:
     if name not in MODELS:
         raise ModelError(f"no model named {name!r}; there are {', '.join(sorted(MODELS))}")
     return MODELS[name](initial)
+
+
+def claims_linearizability(name: str, consistency: str | None = None) -> bool:
+    """Return whether the verdict of the built-in model or workload with that name is about linearizability."""
+    return consistency != EVENTUAL and name not in _list_weaker_models()
+
+
+@cache
+def _list_weaker_models() -> frozenset[str]:
+    """Return the names of the built-in models, and of their eventual forms, that promise less than linearizability."""
+    models = [get(name) for name in MODELS]
+    weaker = [model.name for model in models if is_property_model(model) or hooks_of(model).claim]
+    return frozenset([*weaker, *filter(None, (hooks_of(model).eventual for model in models))])

@@ -69,8 +69,3 @@ def _refuse_step(state: State, operation: Operation) -> NoReturn:
 def is_property_model(model: Model) -> bool:
     """Return whether the model is one of this module, even if a user has renamed it."""
     return model.step is _refuse_step
-
-
-def claims_linearizability(name: str, consistency: str | None = None) -> bool:
-    """Return whether the verdict of the built-in model or workload with that name is about linearizability."""
-    return consistency != EVENTUAL and name not in ("bank", TOTAL_QUEUE, LOG, "eventual-set", "eventual-counter")

@@ -14,7 +14,8 @@ from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck, ModelResult
 from splitbrain.checkers.inference.parsing_ambiguity import check_and_confirm
 from splitbrain.checkers.inference.vacuous_history import warn_of_missing_updates
-from splitbrain.checkers.models.property_models import EVENTUAL, claims_linearizability, is_property_model
+from splitbrain.checkers.models import claims_linearizability
+from splitbrain.checkers.models.property_models import EVENTUAL, is_property_model
 from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.file_result import FileResult, LinearizedOperation, UnfinishedOperation
 from splitbrain.harness.commands.recorded_workload import (

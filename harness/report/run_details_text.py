@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.checkers.models.property_models import claims_linearizability
+from splitbrain.checkers.models import claims_linearizability
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.nemesis.fault_impact_rows import Effect, FaultRow
 from splitbrain.harness.report.fault_evidence_text import describe_evidence

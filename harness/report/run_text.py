@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from splitbrain.checkers.models.property_models import claims_linearizability
+from splitbrain.checkers.models import claims_linearizability
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
 from splitbrain.harness.failure_signature import Signature

@@ -18,8 +18,8 @@ from splitbrain.checkers.formats.open_file import resolve_history_path
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check_with_inference import ModelResult
+from splitbrain.checkers.models import claims_linearizability
 from splitbrain.checkers.models.normalize_replies import normalize_history
-from splitbrain.checkers.models.property_models import claims_linearizability
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.environments.base import Origin

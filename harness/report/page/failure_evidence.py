@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.isolation_result import IsolationAnomaly
-from splitbrain.checkers.models.property_models import claims_linearizability
+from splitbrain.checkers.models import claims_linearizability
 from splitbrain.checkers.svg.counterexample_timeline import STYLE, WIDTH, draw_counterexample
 from splitbrain.checkers.svg.transaction_cycle import render_cycle_svg
 from splitbrain.checkers.violation import Counterexample, Precedence
