@@ -21,7 +21,7 @@ from splitbrain.checkers.budget import (
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
 from splitbrain.checkers.judge_mistyped_replies import TypedCheck
-from splitbrain.checkers.kernels.compilation_status import advise_if_slow
+from splitbrain.checkers.kernels.extension_loader import advise_if_slow
 from splitbrain.checkers.linearizability.check_keys import build_timeout_result, check_keys
 from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
 from splitbrain.checkers.linearizability.witness_replay import replay

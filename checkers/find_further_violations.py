@@ -9,8 +9,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from splitbrain.checkers.anomalies.classify_and_remove import Diagnoser, KeyAnomalies
-from splitbrain.checkers.anomalies.legacy_violation_signature import BrokenRule
-from splitbrain.checkers.anomalies.violation_signature import find_violated_rule
+from splitbrain.checkers.anomalies.violation_signature import BrokenRule, find_violated_rule
 from splitbrain.checkers.api import check_source
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History

@@ -17,11 +17,10 @@ from splitbrain.checkers.history import NEVER, History, Operation
 from splitbrain.checkers.history.display import format_key
 from splitbrain.checkers.isolation_result import Isolation
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.parse_transactions import TransactionStep, steps_with_raw_reads
-from splitbrain.checkers.models.transactions import LIST_APPEND
+from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import REALTIME
-from splitbrain.checkers.transactions.level_names import parse_level
+from splitbrain.checkers.transactions.levels import parse_level
 from splitbrain.checkers.violation import Violation
 
 _OPERATION_NAMES = {"r": "read", "w": "write", "append": "add"}

@@ -17,11 +17,15 @@ from typing import NamedTuple
 
 import click
 
-from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import build_command
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.streams import Streams
 from splitbrain.harness.errors import (
+    BAD_INPUT,
+    CRASH,
+    INTERRUPTED,
+    LEGEND,
+    UNKNOWN,
     EnvironmentFailure,
     Interrupted,
     InterruptedElsewhere,
@@ -82,7 +86,7 @@ def build_application(arguments: list[str]) -> click.Group:
         params=[click.Option(["--version"], callback=_print_version, help="Print the version.", **_EAGER_FLAG)],
         help="Inject faults into a distributed system, record the history of client operations, and check it for "
         "linearizability and other consistency properties.",
-        epilog=f"Exit codes: {exit_codes.LEGEND}.",
+        epilog=f"Exit codes: {LEGEND}.",
     )
 
 
@@ -128,7 +132,7 @@ def main() -> None:
     try:
         end = _run_command_line(sys.argv[1:])
     except KeyboardInterrupt:  # a second one, while the first was being reported
-        end = _Exit(exit_codes.INTERRUPTED)
+        end = _Exit(INTERRUPTED)
     for number in filter(None, (signal.SIGINT, signal.SIGTERM, hangup)):
         signal.signal(number, signal.SIG_IGN)  # the remaining steps are brief
     code = streams.finish(end.code, end.has_verdict)
@@ -165,25 +169,25 @@ def _run_command_line(arguments: list[str]) -> _Exit:
         code = build_application(arguments)(arguments, prog_name="splitbrain", standalone_mode=False)
     except _load_bad_input_errors() as error:
         terminal.error(error.format_message() if isinstance(error, click.ClickException) else str(error))
-        return _Exit(exit_codes.BAD_INPUT)
+        return _Exit(BAD_INPUT)
     except EnvironmentFailure as failure:
         terminal.error(f"{failure}; nothing is proven")
-        return _Exit(exit_codes.UNKNOWN)
+        return _Exit(UNKNOWN)
     except Interrupted as interruption:
         terminal.error(f"interrupted; {interruption}")
-        return _Exit(exit_codes.INTERRUPTED, immediately=True)
+        return _Exit(INTERRUPTED, immediately=True)
     except InterruptedElsewhere:
-        return _Exit(exit_codes.INTERRUPTED)
+        return _Exit(INTERRUPTED)
     except (KeyboardInterrupt, click.Abort):
-        code = exit_codes.INTERRUPTED
+        code = INTERRUPTED
     except (Exception, SystemExit) as error:  # noqa: BLE001 - the shell must see a crash and not a verdict
         if isinstance(error, ImportError) and (missing := missing_package(error)):
             terminal.error(missing)
-            return _Exit(exit_codes.BAD_INPUT)
+            return _Exit(BAD_INPUT)
         terminal.crash(error)
         terminal.error("crashed; this is a bug in splitbrain, or a problem with this machine")
-        return _Exit(exit_codes.CRASH)
-    if code == exit_codes.INTERRUPTED:
+        return _Exit(CRASH)
+    if code == INTERRUPTED:
         terminal.error("interrupted; everything it started has been stopped")
     # A command with a verdict raises `Exit`; so do --help and --version, which have none.
     return _Exit(code or 0, has_verdict=code is not None and not {"--help", "--version"} & set(arguments))

@@ -14,12 +14,12 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit_operations import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule, recorded_tuning
-from splitbrain.harness.nemesis.layer_selection import is_included, list_unsupported, missing_capabilities
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, list_adapter_faults, parse_nemesis
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
     parse_scenario,
 )
+from splitbrain.harness.nemesis.select_faults import is_included, list_unsupported, missing_capabilities
 from splitbrain.harness.options import Options, Settings, parse_concurrency
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System

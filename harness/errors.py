@@ -1,9 +1,36 @@
-"""Exceptions that end a command without a verdict. The entry point turns each into one line and an exit code."""
+"""The exit codes of all commands, and the exceptions that end a command without a verdict.
+
+The entry point turns each exception into one line and an exit code. `splitbrain replay --bisect` alone uses the codes
+of `git bisect run`.
+"""
 
 import sys
 
+VALID, INVALID, UNKNOWN = VERDICTS = (0, 1, 2)
+"""The same as `Verdict.exit_code`, without loading a checker."""
+BAD_INPUT = 254
+CRASH = 255
+INTERRUPTED = 130
+PIPE_CLOSED = 141
+"""What a shell reports for SIGPIPE: the output was closed before there was a verdict."""
+
+LEGEND = (
+    f"{VALID} valid, {INVALID} invalid, {UNKNOWN} unknown, {BAD_INPUT} bad arguments or input, {CRASH} crash, "
+    f"{INTERRUPTED} interrupted, {PIPE_CLOSED} output closed before there was a verdict"
+)
+
 HEAL_HINT = "`splitbrain heal` removes what is left"
 """The advice to print when something could not be stopped or removed."""
+
+OUT_OF_MEMORY = "out of memory"
+
+_OUT_OF_MEMORY_MESSAGES = (
+    "MemoryError",
+    "Cannot allocate memory",
+    "cannot allocate",
+    "bad_alloc",
+    "failed to map segment",
+)
 
 
 class UsageError(Exception):
@@ -37,3 +64,8 @@ def missing_package(error: ImportError) -> str | None:
     package = (error.name or "").partition(".")[0]
     extra = _EXTRAS.get(package)
     return extra and f"the Python package {package} is missing: install splitbrain with its extra [{extra}]"
+
+
+def is_out_of_memory(text: str) -> bool:
+    """Return whether a traceback, or the end of a process's output, shows that it ran out of memory."""
+    return any(message in text for message in _OUT_OF_MEMORY_MESSAGES)

@@ -7,6 +7,11 @@ failures look new.
 
 Earlier releases gave each failed check one signature, computed by different rules. Their baselines and artefacts are
 matched against this legacy signature.
+
+Legacy signatures follow the rules of earlier releases.
+
+Up to version 0.1.0, results described a violation only in printed text, which this module parses. It never sees the
+text of newer results, so that text is free to change.
 """
 
 from __future__ import annotations
@@ -17,12 +22,20 @@ from typing import Protocol
 
 import msgspec
 
-from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape
+from splitbrain.harness.agent.measurement_types import CRASH_SIGNALS
 
 _QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
 _MAX_MESSAGE_LENGTH = 2000
 _PREFIX_LENGTH = 50
 _MAX_WORDS = 20
+
+_VARIABLE_PARTS = r"\([^()]*\)|'[^']*'|\"[^\"]*\"|\b[a-z]*\d[\w.]*\b|\bkey \S+"
+_ROW = (
+    r"^  (?P<mark>[> ]) +-?[\d.]+ \.\. +(?:-?[\d.]+|open)  \S+: (?P<f>\S+)"
+    r"(?: \[(?P<key>[^\]]*)\])?(?: (?P<argument>.*?))?"
+    r" -> (?P<outcome>.*?)(?: @(?P<version>\d+))?$"
+)
+"""A row of a printed counterexample. If the operation has no key, a list argument matches as the key."""
 
 
 class Signature(msgspec.Struct, frozen=True, order=True):
@@ -107,3 +120,60 @@ def _mask_values(message: str, values: Collection[str]) -> str:
         return message
     # Neither a part of a longer word, nor the "s" of "leader's", nor the "b" of b'bytes'.
     return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, occurring))})(?![^\W_])", "0", message)
+
+
+def format_crash_rule(signal: str) -> str:
+    """Return the rule in the signature of a crash. Baselines store it, so it must never change."""
+    return f"a node crashed with {signal}"
+
+
+def is_recovery_failure_of_crash(failure: Signature, crash: Signature) -> bool:
+    """Return whether `failure` is that of a cluster which did not recover from the same kind of exit as `crash`."""
+    if (failure.checker, crash.checker) != ("recovery", "exits"):
+        return False
+    return any(
+        failure.rule.startswith((f"a node was ended by {signal}", f"a node exited with code {status}"))
+        for status, signal in CRASH_SIGNALS.items()
+        if crash.rule == format_crash_rule(signal)
+    )
+
+
+class _PrintedOperation(msgspec.Struct, frozen=True):
+    """A parsed row. `value` is the value read or written. The marked operation cannot be linearized."""
+
+    kind: str
+    value: str
+    version: int | None
+    is_marked: bool
+
+
+def without_details(message: str) -> str:
+    """Return the message without numbers, node names and quoted text, as legacy signatures have it."""
+    return re.sub(r"[\s,;:]+", " ", re.sub(_VARIABLE_PARTS, "", message)).strip()
+
+
+def parse_rule_and_shape(reason: str, detail: str) -> tuple[str, str]:
+    """Return the rule and the shape of a failed check, given its reason and its printed counterexample."""
+    ops = [_parse_row(match) for line in detail.splitlines() if (match := re.match(_ROW, line))]
+    marked = next((op for op in ops if op.is_marked), None)
+    if marked is None:
+        return without_details(reason), ""
+    others = [op for op in ops if not op.is_marked]
+    if any(op.version == marked.version and op.value != marked.value for op in others if op.version is not None):
+        return "two values under one version", marked.kind
+    if marked.version is not None and len(others) == 1 and others[0].version is not None:
+        direction = "back" if marked.version < others[0].version else "ahead"
+        return f"a version goes {direction}", marked.kind
+    kinds = sorted({op.kind for op in others})
+    return "no order explains it", " after ".join([marked.kind, ", ".join(kinds)]).strip()
+
+
+def _parse_row(match: re.Match[str]) -> _PrintedOperation:
+    """Convert a matched row of a printed counterexample to an operation."""
+    status, _, actual = match["outcome"].partition(", saw ")
+    kind = match["f"] if status == "ok" or match["f"] == "read" else f"{match['f']} {status}"
+    arguments = match["argument"] or (match["key"] if match["f"] == "cas" else None) or "null"
+    argument = arguments.strip("()[]").rpartition(", ")[2]  # a cas has two; the second is the new value
+    value = actual or (argument if status == "ok" else status)
+    version = None if match["version"] is None else int(match["version"])
+    return _PrintedOperation(kind, value, version, match["mark"] == ">")

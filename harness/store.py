@@ -40,10 +40,10 @@ CHECK_STATE = "check.state"
 """Whether a campaign's run has found a violation, in case it cannot save its results; see `run.violation_marker`."""
 
 NODE_FILES = "node-files.json"
-"""The list of the files that real nodes left in their directories; see `run.node_file_listing`."""
+"""The list of the files that real nodes left in their directories; see `run.node_data_cleanup`."""
 
 STATUS_LOG = "status.jsonl"
-"""How each real node was doing over time; see `run.node_status_samples`."""
+"""How each real node was doing over time; see `run.external_interference`."""
 
 PRINTED_LINES = "output.jsonl"
 """What a simulated program printed, and when, in its node's directory; see `environments.timestamped_output`."""

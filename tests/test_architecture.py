@@ -59,9 +59,7 @@ PURE = [
             "gate",
             "performance_thresholds",
             "compare",
-            "count_flaky_tests",
             "failure_groups",
-            "failure_versions",
         )
     ),
     *(ROOT / "harness" / "nemesis").rglob("*.py"),

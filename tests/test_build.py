@@ -7,8 +7,7 @@ import zipfile
 
 import pytest
 
-from splitbrain.checkers.kernels.compilation_status import find_uncompiled
-from splitbrain.checkers.kernels.extension_loader import SOURCES
+from splitbrain.checkers.kernels.extension_loader import SOURCES, find_uncompiled
 from support import ROOT
 
 pytest.importorskip("hatchling", reason="builds the wheel")

@@ -21,9 +21,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.models.collection_helpers import as_elements
-from splitbrain.checkers.models.counter_bounds import reports_total
-from splitbrain.checkers.models.find_stale_reads import Observation, Update, find_stale_observations
+from splitbrain.checkers.models.collection_helpers import Observation, Update, as_elements, find_stale_observations
+from splitbrain.checkers.models.counter import reports_total
 from splitbrain.checkers.models.registers import cell_access, value_after
 
 LAG_MARGIN = 2

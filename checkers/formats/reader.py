@@ -18,7 +18,6 @@ from splitbrain.checkers.formats import (
     jepsen_txn_and_versions,
     jsonl,
     multiline_json,
-    unmapped_fields,
 )
 from splitbrain.checkers.formats.conventions import (
     DEFAULT_CONVENTIONS,
@@ -28,7 +27,7 @@ from splitbrain.checkers.formats.conventions import (
     apply_conventions,
     is_native,
 )
-from splitbrain.checkers.formats.csv_number_ambiguity import NumberCells
+from splitbrain.checkers.formats.csv_rows import NumberCells
 from splitbrain.checkers.formats.detect import Format, detect_format
 from splitbrain.checkers.formats.event_batches import Batch, NumberedEvents, flatten, merge_small, singly
 from splitbrain.checkers.formats.fields_to_events import FieldMapper
@@ -37,9 +36,9 @@ from splitbrain.checkers.formats.open_file import LineReader, PipeCopy, open_bin
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.history.mixed_time_formats import add_time_zone
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
+from splitbrain.checkers.history.timestamp_parser import add_time_zone
 from splitbrain.checkers.models.transactions import has_appends
 
 MAX_EVENTS_BEFORE_CALL = 2000  # if these are all completions, the file is taken to have no invocations
@@ -137,7 +136,7 @@ def _load(
     recording.replies_have_keys = fields.calls.has_late_keys
     fields.require_complete(len(recording))
     if conventions.strict:
-        unmapped_fields.require_all_explained(fields)
+        ambiguous_fields.require_all_explained(fields)
     order: Order = "time" if fields.are_operations else conventions.order
     with interruptible_by(meter or Meter(Budget())):
         loaded = _order_events(recording, form, keyed, order)
@@ -145,7 +144,7 @@ def _load(
     ambiguous_fields.require_values(fields, loaded.history)
     return replace(
         loaded,
-        fields=unmapped_fields.describe_mapping(fields),
+        fields=ambiguous_fields.describe_mapping(fields),
         ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields) or truncation,
         token_ambiguity=ambiguous_fields.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
@@ -199,7 +198,7 @@ def _add_batches(
         is_split, unpacked = _unpack_values(flatten(batches), source, keyed)
         batches = merge_small(singly(unpacked))
     elif len(sample) > independent_keys.SAMPLE_INVOCATIONS and any(event.f == "poll" for _, event in sample):
-        from splitbrain.checkers.history.columnar.lazy_list_table import UnfrozenTable
+        from splitbrain.checkers.history.columnar.lazy_json import UnfrozenTable
 
         recording.table = UnfrozenTable(source, recording.table.limits)  # the model log rejects a [key value] itself
     elif keyed == "auto":
@@ -318,7 +317,7 @@ def _parse(
         from splitbrain.checkers.formats import csv_rows
 
         return merge_small(singly(csv_rows.parse_events(lines, fields, limits, numbers)))
-    from splitbrain.checkers.formats import edn_fast_path, history_txt, jepsen_edn, jepsen_log, log_fast_path
+    from splitbrain.checkers.formats import edn_fast_path, jepsen_edn, jepsen_log, jepsen_operation_lines, log_fast_path
     from splitbrain.checkers.formats.kernels import edn_values
 
     allows_fast_path = limits.nesting >= edn_values.MAX_DEPTH
@@ -327,7 +326,7 @@ def _parse(
             return merge_small(edn_fast_path.parse_batches(blocks, fields, limits))
         return merge_small(singly(jepsen_edn.parse_events(lines, fields.source, limits, fields)))
     parser = (
-        history_txt.HistoryTxtParser(fields.source, tail, limits)
+        jepsen_operation_lines.HistoryTxtParser(fields.source, tail, limits)
         if form == "history-txt"
         else jepsen_log.LogParser(fields.source, tail, limits, fields)
     )

@@ -5,12 +5,22 @@ b.call_rank`. Events are ranked in the order in which they were recorded: by lin
 Their times are ignored, since workers often read the clock before they append to the log; see
 `checkers.history.time_sorting` for the exceptions. Operations given as intervals are ranked by time. Intervals are
 closed: at equal times, calls come before returns.
+
+Operations that a caller built are given as time intervals. Intervals are closed: operations that share an endpoint are
+concurrent, so at equal times, calls precede returns.
 """
 
+from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count
+from math import isfinite
+from numbers import Real
 from operator import attrgetter
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import group_by_key
@@ -23,9 +33,21 @@ from splitbrain.checkers.history.columnar.columns import (
 )
 from splitbrain.checkers.history.columnar.events import Pairs, Recording
 from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.history.operation import NEVER, UNKNOWN_PROCESS, Event, Operation
-from splitbrain.checkers.history.rank_intervals import rank_operations
-from splitbrain.checkers.history.validate_operation import validate_operation
+from splitbrain.checkers.history.columnar.value_table import nesting_depth
+from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
+from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, freeze
+from splitbrain.checkers.history.operation import (
+    NEVER,
+    STATUSES,
+    UNKNOWN_PROCESS,
+    Event,
+    HistoryError,
+    Operation,
+    is_mismatch,
+)
+
+if TYPE_CHECKING:
+    Integers = array[int]
 
 MIN_LAZY_OPERATIONS = 100  # for fewer, building every operation is cheaper than gathering columns
 _call_rank = attrgetter("call_rank")
@@ -89,7 +111,7 @@ class History:
         operations = list(operations)
         if any(map(_lacks_a_time, operations)) and _has_distinct_ranks(operations):
             return cls(sorted(operations, key=_call_rank), source)
-        ranked_operations, events = rank_operations(
+        ranked_operations, events = _rank_operations(
             [validate_operation(op, source, number) for number, op in enumerate(interruptible(operations))]
         )
         return cls(ranked_operations, source, Columns.of(ranked_operations, events))
@@ -193,3 +215,87 @@ def _has_distinct_ranks(operations: Sequence[Operation]) -> bool:
     """Return whether all operations have distinct ranks, as those of a history do."""
     ranks = [rank for op in operations for rank in (op.call_rank, op.return_rank) if rank != NEVER]
     return len(set(ranks)) == len(ranks) and all(type(rank) is int and rank >= 0 for rank in ranks)
+
+
+def validate_operation(op: Operation, source: str, number: int) -> Operation:
+    """Return the operation with frozen values and `number` as its index. Raises HistoryError if it is malformed.
+
+    An operation that is `info` or has no return time becomes indeterminate, and loses its reply.
+    """
+    problem = _find_problem(op)
+    if problem:
+        raise HistoryError(f"{source}: operation {number} ({op}) {problem}")
+    changes: dict[str, Any] = {"error": "mismatch"} if op.error and is_mismatch(op.error) else {}
+    try:
+        for name, value in (("value", op.value), ("result", op.result), ("actual", op.actual), ("key", op.key)):
+            if type(value) not in PLAIN:
+                levels = nesting_depth(value, DEFAULT_LIMITS.nesting)
+                raise_recursion_limit(DEFAULT_LIMITS, levels)
+                if levels > DEFAULT_LIMITS.nesting:
+                    raise HistoryError(f"{source}: operation {number}: {name} has {too_deep_message(DEFAULT_LIMITS)}")
+                changes[name] = freeze(value)
+    except NotAValueError as error:
+        raise HistoryError(f"{source}: operation {number} ({op}): {name} {value!r} {error}") from None
+    if op.status == "info" or op.return_time is None:  # the client received no result
+        changes |= {"status": "info", "return_time": None, "result": None, "version": None, "actual": UNSET}
+    return msgspec.structs.replace(op, call_index=number, **changes)
+
+
+def _find_problem(op: Operation) -> str:
+    """Return what is wrong with an operation, or ""."""
+    if type(op.f) is not str or not op.f:
+        return f"has f {op.f!r}; f must be the name of the operation"
+    if op.status not in STATUSES:
+        return f"has status {op.status!r}; expected one of {', '.join(STATUSES)}"
+    if isinstance(op.process, bool) or not isinstance(op.process, int | str):
+        return f"has process {op.process!r}; a process must be an integer or a string"
+    if op.version is not None and (isinstance(op.version, bool) or not isinstance(op.version, int)):
+        return f"has version {op.version!r}; a version must be an integer"
+    if op.error is not None and not isinstance(op.error, str):
+        return f"has error {op.error!r}; an error must be a string"
+    if not isinstance(op.echoed, bool):
+        return f"has echoed {op.echoed!r}; it must be True or False"
+    if not _is_time(op.call_time):
+        return f"has call_time {op.call_time!r}; every operation needs the time of its call, a number"
+    if op.return_time is None:
+        return ""
+    if not _is_time(op.return_time):
+        return f"has return_time {op.return_time!r}; it must be a number, or None if the operation never returned"
+    if op.return_time < op.call_time:  # type: ignore[operator]
+        return f"returns at {op.return_time}, before its call at {op.call_time}"
+    return ""
+
+
+def _is_time(time: object) -> bool:
+    """Return whether the value is a finite real number other than a boolean."""
+    return isinstance(time, Real) and not isinstance(time, bool) and isfinite(time)
+
+
+def _rank_operations(operations: list[Operation]) -> "tuple[list[Operation], Integers]":
+    """Assign distinct ranks. Return the operations in call order, and their events as in `Columns.events`."""
+    endpoints = [
+        (operation.call_time, 0, operation.call_index, number)
+        for number, operation in enumerate(interruptible(operations))
+    ]
+    endpoints += [
+        (operation.return_time, 1, operation.return_index, number)
+        for number, operation in enumerate(interruptible(operations))
+        if operation.return_time is not None
+    ]
+    endpoints.sort()
+    calls, returns, indexes = [0] * len(operations), [NEVER] * len(operations), [0] * len(operations)
+    order: list[int] = []
+    events = array("q")
+    for rank, (_, is_return, _, number) in enumerate(interruptible(endpoints)):
+        if is_return:
+            returns[number] = rank
+            events.append(~indexes[number])
+        else:
+            calls[number], indexes[number] = rank, len(order)
+            events.append(len(order))
+            order.append(number)
+    replace: Callable[..., Operation] = msgspec.structs.replace
+    return [
+        replace(operations[number], call_rank=calls[number], return_rank=returns[number])
+        for number in interruptible(order)
+    ], events

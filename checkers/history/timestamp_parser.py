@@ -1,12 +1,15 @@
-"""Parse timestamps: numbers, dates, times of day and durations."""
+"""Parse timestamps (numbers, dates, times of day and durations), and detect those that cannot be compared."""
 
 import re
 from array import array
 from collections.abc import Sequence
 from datetime import datetime
 from functools import cache, lru_cache
+from typing import Any
 
-from splitbrain.checkers.history.operation import MISSING
+from msgspec.structs import replace
+
+from splitbrain.checkers.history.operation import MISSING, Event
 
 NUMBERS = (int, float)
 MAX_TIME = 1 << 62
@@ -20,6 +23,12 @@ NUMBER = r"(?a)-?\d{1,19}([.,]\d+)?([eE][+-]?\d\d?)?"
 DURATION = r"(?a)(\d{1,19})(?:\.(\d+))? ?(ns|us|\u00b5s|ms|s)"
 UNIT_DIGITS = {"ns": 0, "us": 3, "\u00b5s": 3, "ms": 6, "s": 9}
 EXPECTED_TIME_FORMAT = "a time must be a number, or a date such as 2026-07-01T10:00:00.010Z"
+
+ZONED, LOCAL, CLOCK = "a date with a time zone", "a date without a time zone", "a time of day"
+WITH_UNIT, PLAIN = "a number with a unit", "a plain number"
+DECIMAL_COMMA, MAYBE_THOUSANDS = "a number with a decimal comma", "a number whose comma may separate thousands"
+MAX_SPAN_WITHOUT_DATE_NS = 6 * 3600 * NS_PER_SECOND
+MASK_DIGITS = str.maketrans("123456789", "0" * 9)
 
 
 def parse_timestamp(time: object) -> float | None:
@@ -80,3 +89,55 @@ def to_nanoseconds(times: Sequence[float]) -> "array[int]":
     while unit > 1 and latest * unit >= MAX_TIME:
         unit //= 1000
     return array("q", [MISSING if time == MISSING else round(time * unit) for time in times])
+
+
+class TimeFormats:
+    """The ways in which the times of one file are written."""
+
+    def __init__(self) -> None:
+        self._first_lines: dict[str, int] = {}
+
+    def add(self, lines: Sequence[int], events: Sequence[Event], parsed: Sequence[float]) -> None:
+        """Note how the times of these events are written. With their digits masked, only a few differ."""
+        shapes: dict[str, int] = {}
+        for line, event, number in zip(lines, events, parsed, strict=True):
+            time: object = event.time
+            if number != MISSING and event.type != "info":
+                shapes.setdefault(time[0] + time[1:].translate(MASK_DIGITS) if type(time) is str else "0", line)
+        for shape, line in shapes.items():
+            self._first_lines.setdefault(_classify(shape), line)
+
+    def find_conflict(self, source: str, times: Sequence[int]) -> str:
+        """Return an error message if the times, which are given in nanoseconds, cannot be compared; otherwise ""."""
+        lines = dict(self._first_lines)
+        if DECIMAL_COMMA in lines:  # then it is one everywhere, and integers have none
+            lines.pop(MAYBE_THOUSANDS, None)
+            lines.pop(PLAIN, None)
+        if len(lines) > 1:
+            (first, first_line), (second, line), *_ = lines.items()
+            problem = f"{source}:{line}: a time is {second}, but one in line {first_line} is {first}"
+            zone = ", or give the missing zone, as in --time-zone UTC" if {first, second} == {ZONED, LOCAL} else ""
+            return f"{problem}; write all times in one way{zone}"
+        if CLOCK in lines and max(times) - min(time for time in times if time != MISSING) > MAX_SPAN_WITHOUT_DATE_NS:
+            problem = "the times of day seem to pass midnight, or noon on a 12-hour clock"
+            return f"{source}:{lines[CLOCK]}: {problem}; write them with dates"
+        return ""
+
+
+def add_time_zone(event: Event, zone: str) -> Event:
+    """Return the event with the zone added to its time, if that is a date without one."""
+    time: Any = event.time
+    return replace(event, time=time + zone) if type(time) is str and _classify(time) == LOCAL else event
+
+
+def _classify(time: str) -> str:
+    """Return how a well-formed time is written."""
+    if date := re.fullmatch(DATE, time):
+        return ZONED if date[3] else LOCAL
+    if re.fullmatch(TIME_OF_DAY, time):
+        return CLOCK
+    if re.fullmatch(DURATION, time):
+        return WITH_UNIT
+    if "," in time:
+        return MAYBE_THOUSANDS if re.fullmatch(r"[1-9]\d?\d?,\d\d\d", time) else DECIMAL_COMMA
+    return PLAIN

@@ -18,8 +18,11 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import UPDATES, format_value
 from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder
 from splitbrain.checkers.inference.check_update_results import SIZE, STATUS, apply_meanings
-from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL, candidate_initial_values
-from splitbrain.checkers.inference.parse_init_option import InitialValue
+from splitbrain.checkers.inference.parse_init_option import (
+    MODELS_WITH_UNKNOWN_INITIAL,
+    InitialValue,
+    candidate_initial_values,
+)
 from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.linearizability.check_keys import has_completed_operation
 from splitbrain.checkers.linearizability.combine_keys import combine_results

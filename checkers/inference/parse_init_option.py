@@ -1,18 +1,25 @@
-"""Parse `splitbrain check --init`, an initial value in JSON or EDN, and adapt it to a model and a history."""
+"""Initial values: the one that `splitbrain check --init` gives, or the candidates if it is unknown.
 
-from collections.abc import Collection
+Every successful operation except `append` reveals the value or replaces it. So only operations that were called before
+the first such operation returned can depend on the initial value, and all values that they do not mention are
+equivalent.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from itertools import takewhile
 from typing import Any
 
 import msgspec
+from msgspec import UNSET
 
 from splitbrain.checkers import formats
 from splitbrain.checkers.formats.edn_atoms import EdnError, Float
 from splitbrain.checkers.formats.edn_parser import read_all
 from splitbrain.checkers.formats.reader import JEPSEN_FORMATS
+from splitbrain.checkers.history import NEVER, History, Operation
 from splitbrain.checkers.history.columnar.value_table import nesting_depth
 from splitbrain.checkers.history.file_limits import FileLimits, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.hashable_values import Word
-from splitbrain.checkers.inference.initial_value_candidates import MODELS_WITH_UNKNOWN_INITIAL
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.multi_register import register_names
 from splitbrain.checkers.models.transactions import RW_REGISTER
@@ -21,6 +28,9 @@ MODELS_WITH_MAP_STATE = ("multi-register", "bank", RW_REGISTER)
 UNKNOWN = "unknown"
 EDN_FIRST_CHARACTERS = (":", "{", "[", "(", "#")
 INT64_DIGITS = 19
+
+UNOBSERVED_VALUE = "(an older value)"
+MODELS_WITH_UNKNOWN_INITIAL = ("register", "cas-register", "versioned-register", "revision-register", "kv")
 
 
 class InitialValue(msgspec.Struct, frozen=True):
@@ -126,3 +136,37 @@ def _as_edn(value: Any) -> Any:  # noqa: ANN401 - any JSON value
     if isinstance(value, dict):
         return {_as_edn(name): _as_edn(item) for name, item in value.items()}
     return Float(value) if isinstance(value, float) else value
+
+
+def candidate_initial_values(history: History, recorded: History | None = None) -> list[object]:
+    """Return candidate initial values for a single-key history.
+
+    If any initial value makes the history linearizable, one of the candidates does. If the results of updates are
+    checked, pass the history as it was `recorded` too, before it was normalized.
+    """
+    returned = (history.operations[~code] for code in history.columns.events if code < 0)
+    end = next((op.return_rank for op in returned if op.status == "ok" and op.f != "append"), NEVER)
+    early = sorted(takewhile(lambda op: op.call_rank < end, history), key=lambda op: op.return_rank)
+    appended = [str(op.value) for op in early if op.f == "append"]
+    values = [value for op in early for value in _infer_initial_values(op, appended)]
+    for op in takewhile(lambda op: op.call_rank < end, recorded or ()):
+        values += None, *(_strip_suffixes(op.result, appended) if isinstance(op.result, str) else [op.result])
+    return [*dict.fromkeys(values), UNOBSERVED_VALUE]
+
+
+def _infer_initial_values(op: Operation, appended: Sequence[str]) -> Iterator[object]:
+    """Yield the initial values that would explain what the operation observed."""
+    if op.f == "cas" and op.status != "fail" and isinstance(op.value, tuple):
+        yield from op.value[:1]
+    elif op.actual is not UNSET:
+        yield op.actual
+    elif op.status == "ok" and op.f in ("read", "get"):
+        yield from _strip_suffixes(op.result, appended) if isinstance(op.result, str) else [op.result]
+
+
+def _strip_suffixes(string: str, appended: Sequence[str]) -> list[str]:
+    """Return every string obtained by removing any number of `appended` suffixes from `string`, shortest first."""
+    prefixes = [string]
+    for longer in prefixes:
+        prefixes += sorted({longer.removesuffix(suffix) for suffix in appended}.difference(prefixes))
+    return sorted(prefixes, key=len)

@@ -1,4 +1,4 @@
-"""Load the extension modules into which the kernels were compiled, one for each algorithm."""
+"""Load the extension modules into which the kernels were compiled, and tell users if there are none."""
 
 import os
 from collections.abc import Callable
@@ -14,15 +14,12 @@ Definition = TypeVar("Definition", bound=Callable[..., Any])
 PACKAGE = "splitbrain.compiled"
 CHECKERS = "splitbrain.checkers."
 SOURCES = {
-    "columns": tuple(
-        f"history.columnar.{module}" for module in ("column_kernels", "encode_and_pair_kernels", "string_buffer")
-    ),
+    "columns": tuple(f"history.columnar.{module}" for module in ("encode_and_pair_kernels", "string_buffer")),
     "edn": tuple(
         f"formats.kernels.{module}" for module in ("edn_values", "edn_to_json", "operation_maps", "jepsen_log_lines")
     ),
     "queue": tuple(
-        f"linearizability.queue.{module}"
-        for module in ("min_heap", "sweep_common", "queue_kernel", "stack_kernel", "encode_operations_kernel")
+        f"linearizability.queue.{module}" for module in ("min_heap", "sweep_common", "queue_kernel", "stack_kernel")
     ),
     "register": ("linearizability.register.zones_kernel",),
     "replay": ("linearizability.queue.min_heap", "linearizability.witness_replay_kernel"),
@@ -30,7 +27,7 @@ SOURCES = {
         f"linearizability.search.kernels.{module}"
         for module in (
             *("frontier_state_layout", "vector_set", "bytecode", "string_trie", "transitions"),
-            *("dominance_and_beam", "frontier", "reconstruct_witness", "frontier_per_key", "dfs"),
+            *("dominance_and_beam", "frontier", "frontier_per_key", "dfs"),
         )
     ),
     "transactions": tuple(
@@ -39,6 +36,15 @@ SOURCES = {
     ),
 }
 """The modules of `checkers` that make up each extension module."""
+
+HOW_TO_COMPILE = (
+    "run `apt-get install gcc python3-dev`, and then in a checkout of splitbrain either `make setup` or "
+    "`SPLITBRAIN_COMPILE=require pip install --force-reinstall --no-deps .`"
+)
+SLOW_CHECK_S = 2.0
+
+advice_given: list[str] = []
+"""The advice that this process has logged, if any."""
 
 
 def source_path(module: str) -> Path:
@@ -79,3 +85,32 @@ def find_compiled(definition: Definition) -> Definition:
     module = definition.__module__.removeprefix(CHECKERS)
     extension = load_extension(next(algorithm for algorithm, modules in SOURCES.items() if module in modules))
     return definition if extension is None else getattr(extension, definition.__name__)
+
+
+def find_uncompiled() -> list[str]:
+    """Return the algorithms whose kernels run as plain Python."""
+    return [algorithm for algorithm in SOURCES if not is_compiled(algorithm)]
+
+
+def explain_uncompiled() -> tuple[str, str] | None:
+    """Return why kernels run as plain Python and what to do about it, or None if all are compiled."""
+    if are_switched_off():
+        return "switched off by SPLITBRAIN_KERNELS=python", "unset SPLITBRAIN_KERNELS"
+    uncompiled = find_uncompiled()
+    if not uncompiled:
+        return None
+    which = "" if len(uncompiled) == len(SOURCES) else f" ({', '.join(uncompiled)})"
+    return f"missing or out of date{which}", HOW_TO_COMPILE
+
+
+def advise_if_slow(seconds: float, has_timed_out: bool = False) -> None:
+    """After a slow check in plain Python, log how to compile the kernels, once per process.
+
+    Unless the program has configured logging, that prints the advice to standard error.
+    """
+    if (seconds > SLOW_CHECK_S or has_timed_out) and not advice_given and (explanation := explain_uncompiled()):
+        import logging  # slow to import
+
+        cause, remedy = explanation
+        advice_given.append(f"note: checking is much faster with compiled kernels, which are {cause}; {remedy}")
+        logging.getLogger("splitbrain").warning(advice_given[0])

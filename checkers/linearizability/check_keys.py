@@ -7,9 +7,8 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display_times import TimeSpan
 from splitbrain.checkers.linearizability.combine_keys import combine_results
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.key_decisions import KeyDecisions
+from splitbrain.checkers.linearizability.key_decisions import KeyDecisions, verify_batch
 from splitbrain.checkers.linearizability.verify_decisions import verify_decision
-from splitbrain.checkers.linearizability.witness_batch_replay import verify_batch
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Result, Verdict
 

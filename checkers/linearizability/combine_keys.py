@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_key, one_line
-from splitbrain.checkers.linearizability.witness_batch_replay import ValidKeys
+from splitbrain.checkers.linearizability.key_decisions import ValidKeys
 from splitbrain.checkers.models import claims_linearizability
 from splitbrain.checkers.models.validating_wrapper import UserStep
 from splitbrain.checkers.result import Result, Verdict, merge, valid_reason

@@ -15,8 +15,15 @@ from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
 from splitbrain.checkers.models.property_models import EVENTUAL, is_property_model, log, total_queue
 from splitbrain.checkers.models.queues_and_stack import priority_queue, queue, stack, unordered_queue
-from splitbrain.checkers.models.register_with_revisions import may_be_counts, revision_register
-from splitbrain.checkers.models.registers import cas_argument, cas_register, register, saw_mismatch, versioned_register
+from splitbrain.checkers.models.registers import (
+    cas_argument,
+    cas_register,
+    may_be_counts,
+    register,
+    revision_register,
+    saw_mismatch,
+    versioned_register,
+)
 from splitbrain.checkers.models.sets import set_model
 from splitbrain.checkers.models.transactions import list_append, rw_register
 from splitbrain.checkers.models.unique_ids import unique_ids

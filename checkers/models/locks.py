@@ -28,12 +28,12 @@ from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.hashable_values import TRUE
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.models.collection_helpers import RemovalIndex
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.infer_lock_owners import infer_owners, refuse_request_ids
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
 from splitbrain.checkers.models.normalize_replies import normalize_replies, replace_operations
 from splitbrain.checkers.models.schema import NULL, NUMBER, STRING, Schema
-from splitbrain.checkers.models.set_and_lock_removals import RemovalIndex
 
 OPERATIONS = frozenset({"acquire", "release"})
 TOKEN_FIELD, TOKEN_LIKE_FIELD = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"

@@ -2,17 +2,18 @@
 
 This finds violations that no client observed. It reads only the traces, and each record once. A node without a trace is
 assumed to have behaved correctly.
+
+Information that is missing from the traces causes neither a valid verdict nor a false violation.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
 from splitbrain.checkers.raft.cluster_state import ClusterState
 from splitbrain.checkers.raft.event_checker import Rules
-from splitbrain.checkers.raft.trace_gaps import TraceGaps
-from splitbrain.checkers.raft.trace_reader import TraceError, Traces
+from splitbrain.checkers.raft.trace_reader import Batch, TraceError, Traces
 from splitbrain.checkers.raft.violation_kinds import Finding, Property
 from splitbrain.checkers.result import Verdict
 
@@ -25,6 +26,31 @@ _LISTED_LAST = (Property.HONEST_ACKS, Property.EXECUTED_ONCE)
 """Properties that only some traces can show. They are listed last because the first violation determines a failure's
 signature, which must not depend on how detailed the traces are.
 """
+
+_EXPECTED_KINDS: Mapping[str, tuple[Finding, ...]] = {
+    "vote": (Finding.ELECTED_BY_FEW,),
+    "become_leader": (),
+    "append": (Finding.ELECTED_WITHOUT_ENTRY, Finding.CONFLICT_WITH_SNAPSHOT, Finding.REPLIED_FOR_OTHER_ENTRY),
+    "save": (Finding.COMMITTED_BY_FEW, Finding.ACKED_UNSAVED),
+    "commit": (Finding.READ_TOO_EARLY, Finding.TWO_CHANGES),
+    "apply": (Finding.REPLIED_BEFORE_APPLYING, Finding.READ_BEFORE_APPLYING),
+}
+"""The kinds of records that every working cluster writes, and the false findings that their absence would cause."""
+
+_NODE_NAME_FIELDS: Mapping[str, Finding] = {
+    "candidate": Finding.ELECTED_BY_FEW,
+    "acked_to": Finding.FOLLOWED_ANOTHER,
+    "answered_by": Finding.READ_CONFIRMED_BY_FEW,
+}
+"""The fields that name other nodes, and the false finding that an address or ID instead of a name would cause."""
+
+_NEED_EXACT_STATES = (
+    Finding.TERM_WENT_BACK,
+    Finding.VOTE_FORGOTTEN,
+    Finding.COMMIT_WENT_BACK,
+    Finding.COMMITTED_BEYOND_LOG,
+)
+"""Unreliable in the first version's traces, which have `persist` instead of `save`: a record may show a later state."""
 
 
 class InvariantViolation(msgspec.Struct, frozen=True):
@@ -121,3 +147,80 @@ def _quote_records(traces: Traces, places: Sequence[int]) -> tuple[str, ...]:
     """Return the file, line number and text of the record at each place, skipping place 0 (no record)."""
     located = [(*traces.where(place), traces.text(place)) for place in places if place]
     return tuple(f"{node}/{TRACE}:{line} {text}" for node, line, text in located)
+
+
+class TraceGaps:
+    """Tracks which kinds of records and which optional fields the traces contain."""
+
+    def __init__(self, nodes: Collection[str]) -> None:
+        self._kinds: set[str] = set()
+        self._traced = set(nodes)
+        self._voters: set[str] = set()
+        self._named: dict[str, set[str]] = {field: set() for field in _NODE_NAME_FIELDS}
+        self._shows_votes = self._lacks_hash = self._lacks_state_hash = False
+
+    def observe(self, batch: Batch) -> None:
+        """Note which record kinds, optional fields and node names occur in the batch, to detect gaps later."""
+        self._kinds |= {record.kind for record in batch}
+        self._shows_votes = self._shows_votes or any(record.vote is not None for record in batch)
+        for record in batch:
+            if record.hash is None and record.kind in ("append", "apply"):
+                self._lacks_hash = True
+            if record.state_hash is None and record.kind == "apply":
+                self._lacks_state_hash = True
+            if record.config:
+                self._voters.update(record.config, record.outgoing or ())
+            if record.acked_to is not None:
+                self._named["acked_to"].add(record.acked_to)
+            if record.candidate is not None:
+                self._named["candidate"].add(record.candidate)
+            if record.answered_by:
+                self._named["answered_by"].update(record.answered_by)
+
+    def describe(self, findings: Collection[Finding]) -> Iterator[str]:
+        """Yield a message for each gap that prevents a valid verdict, given the findings of the rules."""
+        if missing := self._missing_kinds():
+            yield f"no trace has a record of the kind {' or '.join(missing)}"
+        if not self._voters:
+            yield "no record names the voters in `config`"
+        if untraced := self._names_without_trace(self._voters):
+            yield f"the voter {untraced[0]} has no trace; directories must have the names that `config` has"
+        for field, finding in _NODE_NAME_FIELDS.items():
+            if finding in findings and self._is_misnamed(field):
+                yield f"`{field}` names {min(self._named[field])}, which has no trace; use the names of the directories"
+        if self._lacks_hash:
+            yield "append or apply records lack `hash`, so Log Matching and State Machine Safety are undecided"
+        if self._lacks_state_hash:
+            yield "apply records lack `state_hash`, so Deterministic State Machines is undecided"
+
+    def unreliable_findings(self) -> Iterator[Finding]:
+        """Yield the findings that may be caused by a gap in the traces rather than by a real violation."""
+        for kind in self._missing_kinds():
+            yield from _EXPECTED_KINDS[kind]
+        if not self._voters:
+            yield from (Finding.ELECTED_BY_FEW, Finding.COMMITTED_BY_FEW)
+        yield from (finding for field, finding in _NODE_NAME_FIELDS.items() if self._is_misnamed(field))
+        if not self._shows_votes:
+            yield Finding.VOTE_LOST
+        if self._lacks_hash:
+            yield Finding.REPLIED_FOR_OTHER_ENTRY
+        if "persist" in self._kinds:
+            yield from _NEED_EXACT_STATES
+
+    def notes(self) -> Iterator[str]:
+        """Yield a note for each check that was skipped but does not prevent a valid verdict."""
+        if "vote" in self._kinds and not self._shows_votes:
+            yield "not checked, since no record has the field `vote`: whether a restarted node remembers its vote"
+
+    def _is_misnamed(self, field: str) -> bool:
+        """Return whether the field has names, but never that of a traced node."""
+        return 0 < len(self._named[field]) == len(self._names_without_trace(self._named[field]))
+
+    def _names_without_trace(self, names: Collection[str]) -> list[str]:
+        """Return, sorted, the names of nodes that have no trace. A suffix after "/" is ignored."""
+        return sorted(name for name in names if name.partition("/")[0] not in self._traced)
+
+    def _missing_kinds(self) -> list[str]:
+        """Return the expected record kinds that no trace contains. `persist` counts as `save`."""
+        seen = self._kinds | {"save"} if "persist" in self._kinds else self._kinds
+        return [kind for kind in _EXPECTED_KINDS if kind not in seen]

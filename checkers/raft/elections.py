@@ -2,8 +2,7 @@
 
 import msgspec
 
-from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
-from splitbrain.checkers.raft.entry_tables import TermStarts
+from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState, TermStarts
 from splitbrain.checkers.raft.trace_reader import Record
 from splitbrain.checkers.raft.violation_kinds import Finding
 

@@ -4,9 +4,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState
+from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState, TermStarts
 from splitbrain.checkers.raft.elections import Elections
-from splitbrain.checkers.raft.entry_tables import TermStarts
 from splitbrain.checkers.raft.membership import Membership
 from splitbrain.checkers.raft.replication import Replication
 from splitbrain.checkers.raft.state_machine_rules import StateMachines

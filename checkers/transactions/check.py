@@ -20,18 +20,18 @@ from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, Store, built_in_name
 from splitbrain.checkers.result import Result, Verdict
-from splitbrain.checkers.transactions.build_integer_table import require_budget
 from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.infer_dependencies import Transactions
+from splitbrain.checkers.transactions.infer_dependencies import Transactions, require_budget
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import PROCESS, REALTIME, RW, WR
-from splitbrain.checkers.transactions.level_names import RequestedLevel, parse_level
 from splitbrain.checkers.transactions.levels import (
     CYCLE_NAMES,
     NO_READS,
     READ_UNCOMMITTED,
     STRICT_SERIALIZABLE,
     Level,
+    RequestedLevel,
+    parse_level,
 )
 
 ENGINE = "transactions"

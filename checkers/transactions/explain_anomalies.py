@@ -19,14 +19,12 @@ from splitbrain.checkers.isolation_result import Case, Dependency, IsolationAnom
 from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_operation
 from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.models.parse_transactions import TransactionStep, parse_steps, recorded_steps
-from splitbrain.checkers.models.transactions import get_register
+from splitbrain.checkers.models.transactions import TransactionStep, get_register, parse_steps, recorded_steps
 from splitbrain.checkers.transactions import levels
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.kernels import read_flaws_and_dependencies
 from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
-from splitbrain.checkers.transactions.level_names import RequestedLevel
-from splitbrain.checkers.transactions.levels import CYCLE_NAMES, Cycle, Level, Link, WriteOrder
+from splitbrain.checkers.transactions.levels import CYCLE_NAMES, Cycle, Level, Link, RequestedLevel, WriteOrder
 from splitbrain.checkers.violation import MAX_ROWS
 
 _EDGE_NAMES = {WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realtime"}

@@ -1,6 +1,8 @@
 """The process tree of a node: its command and all descendants, including daemons.
 
 A `node_supervisor` process is the root of the tree and outlives the agent. Faults never signal it.
+
+A node that consists of several roles has a tree for each.
 """
 
 from __future__ import annotations
@@ -26,6 +28,9 @@ _SHELL_SIGNAL_OFFSET = 128
 _RUN_VARIABLE = "SPLITBRAIN_DIRECTORY"
 """The variable by which cleanup finds a run's processes. The supervisor lacks it, since it must outlive its children.
 """
+
+ROLES_DIRECTORY = ".roles"
+"""The directory, in that of the node, with a directory for the pid files and exit statuses of each role."""
 
 
 def decode_exit_status(pid: int, status: int) -> ProcessExit:
@@ -191,3 +196,48 @@ def read_lines(path: Path) -> list[str]:
         return path.read_text(encoding="ascii").splitlines()
     except FileNotFoundError:
         return []
+
+
+class RoleTrees(NodeProcess):
+    """All processes of the node in `directory`. It counts as running as long as any role does."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory / "node.pid")  # never written; its name appears in error messages
+        self._root = directory / ROLES_DIRECTORY
+        self.roles = {path.name: NodeTree(path) for path in sorted(self._root.glob("*"))}
+
+    def add_role(self, role: str) -> NodeTree:
+        """Return the tree of the role, creating its directory if the role is new."""
+        if role not in self.roles:
+            (self._root / role).mkdir(parents=True, exist_ok=True)
+            self.roles = dict(sorted({**self.roles, role: NodeTree(self._root / role)}.items()))
+        return self.roles[role]
+
+    def state(self) -> ProcessState | None:
+        """Return the state of the command of the first role that is running."""
+        return next(filter(None, (tree.state() for tree in self.roles.values())), None)
+
+    def tree(self) -> list[ProcessState]:
+        return [process for tree in self.roles.values() for process in tree.tree()]
+
+    def record_listeners(self, pids: Iterable[int]) -> None:
+        listening = set(pids)
+        for tree in self.roles.values():
+            tree.record_listeners(listening & {process.pid for process in tree.tree()})
+
+    def record_intended_exit(self) -> None:
+        for tree in self.roles.values():
+            tree.record_intended_exit()
+
+    def wait_for_exit_records(self, deadline_s: float) -> None:
+        for tree in self.roles.values():
+            tree.wait_for_exit_records(deadline_s)
+
+    def has_exited_unexpectedly(self) -> bool:
+        return any(tree.has_exited_unexpectedly() for tree in self.roles.values())
+
+    def unexpected_exits(self) -> list[ProcessExit]:
+        return [ending._replace(role=role) for role, tree in self.roles.items() for ending in tree.unexpected_exits()]
+
+    def _exit_statuses(self) -> Iterable[tuple[int, int]]:
+        return ()  # the roles keep their own

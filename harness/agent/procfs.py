@@ -1,4 +1,4 @@
-"""Read the state and the descendants of processes from /proc."""
+"""Read the state, the descendants and the CPU quota of processes from /proc and from their control group."""
 
 from __future__ import annotations
 
@@ -7,6 +7,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
+
+from .measurement_types import CpuQuota
+
+ROOT = Path("/sys/fs/cgroup")
+_PERIOD_MS = 100
 
 
 class ProcessState(NamedTuple):
@@ -69,3 +74,27 @@ def _build_children_lookup() -> Callable[[int], list[ProcessState]]:
         if (state := read_process_state(pid)) is not None:
             children.setdefault(state.parent, []).append(state)
     return lambda parent: children.get(parent, [])[:]
+
+
+def read_cpu_quota(root: Path = ROOT) -> CpuQuota | None:
+    """Return the quota of the control group mounted at `root`; None if the kernel does not support quotas."""
+    try:
+        if (root / "cpu.max").exists():
+            quota, period = _read_text(root / "cpu.max").replace("max", "-1").split()
+            throttled_ms = _read_cpu_stat(root)["throttled_usec"] // 1000
+        else:
+            quota, period = (_read_text(root / "cpu" / f"cpu.cfs_{name}_us") for name in ("quota", "period"))
+            throttled_ms = _read_cpu_stat(root / "cpu")["throttled_time"] // 1_000_000
+    except (OSError, ValueError, KeyError):
+        return None
+    return CpuQuota(max(0, int(quota)) / int(period) * _PERIOD_MS, throttled_ms)
+
+
+def _read_cpu_stat(group: Path) -> dict[str, int]:
+    """Return the counters in a control group's cpu.stat, by name."""
+    words = _read_text(group / "cpu.stat").split()
+    return dict(zip(words[::2], map(int, words[1::2]), strict=True))
+
+
+def _read_text(path: Path) -> str:
+    return path.read_text(encoding="ascii").strip()

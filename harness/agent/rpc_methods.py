@@ -25,7 +25,7 @@ from .iptables_chains import FilterCounts, Filters
 from .iptables_rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
 from .link_probes import Probe
 from .local_addresses import Addresses, find_local_addresses, is_ipv6, is_routable_ipv6
-from .log_reader import LogFollower, count_printed_bytes, read_last_lines
+from .log_reader import LogFollower, TraceFollower, count_printed_bytes, read_last_lines
 from .measurement_types import (
     MAX_LAST_LINES,
     NO_ROLE,
@@ -40,15 +40,12 @@ from .measurement_types import (
     QueueCounts,
     Slowdown,
 )
-from .node_process import NodeProcess
+from .node_process import NodeProcess, RoleTrees
 from .node_supervisor import EXIT_POSITIONS_FILE, read_log, shorten_log
 from .pid_file_process import Process
 from .port_listeners import Port
-from .procfs import read_process_state
-from .read_cpu_quota import read_cpu_quota
-from .role_process_trees import RoleTrees
+from .procfs import read_cpu_quota, read_process_state
 from .systemd_service import open_node_process
-from .trace_follower import TraceFollower
 from .traffic_shaping_model import Traffic
 
 _DEADLINE_S = 10.0

@@ -8,10 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from .node_process import NodeProcess, NodeTree
+from .node_process import ROLES_DIRECTORY, NodeProcess, NodeTree, RoleTrees
 from .pid_file_process import ProcessError, wait_until
 from .procfs import ProcessState, read_process_state
-from .role_process_trees import ROLES_DIRECTORY, RoleTrees
 
 _DEADLINE_S = 30.0
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified"))

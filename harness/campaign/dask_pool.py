@@ -20,8 +20,7 @@ import msgspec
 from distributed import Client, Future, as_completed, get_worker
 from distributed.client import ClosedClientError, WorkerStartTimeoutError
 
-from splitbrain.harness.campaign.forked_processes import ChildProcesses
-from splitbrain.harness.campaign.local_pool import RunLimits, Task, run_task
+from splitbrain.harness.campaign.local_pool import ChildProcesses, RunLimits, Task, run_task
 from splitbrain.harness.campaign.record_run_exit import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.campaign.retention import RESULT_FILES
 from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned

@@ -9,21 +9,28 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.campaign.audit_completeness import audit_campaign
-from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, PRUNED_MARKER, RUN_DIRECTORY_PATTERN, CampaignDirectory
+from splitbrain.harness.campaign.directory import (
+    CAMPAIGN_FILE,
+    PRUNED_MARKER,
+    RUN_DIRECTORY_PATTERN,
+    CampaignDirectory,
+    Definition,
+)
 from splitbrain.harness.campaign.load_plan import Table, apply_overrides, load_plan
-from splitbrain.harness.campaign.plan_diff import describe_plan_changes
-from splitbrain.harness.campaign.plan_schema import Gate
+from splitbrain.harness.campaign.plan_schema import Gate, Plan
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import STAMP, is_link_name
+from splitbrain.harness.stored_runs import upgrade_legacy_records
 from splitbrain.harness.stored_runs.job_and_row_files import load_assignment
 from splitbrain.harness.stored_runs.parse_time import format_time
 from splitbrain.harness.untrusted_files import BadRecord, Timestamp
@@ -39,6 +46,9 @@ _MAX_CLOCK_SKEW_S = 300.0
 """How far the clock of the machine that ran a campaign may be ahead."""
 
 _MERGE_HINT = "merge its shards again"
+
+_CHANGEABLE_ON_RESUME = ("jobs", "budget", "shrink", "gate")
+"""The settings that may differ on resume, since they do not change any run."""
 
 
 class _PlanName(msgspec.Struct):
@@ -104,7 +114,7 @@ def find_campaign_for_gate(store: Path, text: str, options: Table, now: float) -
     if not Path(text).is_file():
         return campaign, load_plan(None, apply_overrides(definition.plan, {"gate": options})).gate
     plan = load_plan(Path(text), {"gate": options})
-    if changes := describe_plan_changes(definition, plan, _IGNORED_SETTINGS):
+    if changes := _describe_plan_changes(definition, plan, _IGNORED_SETTINGS):
         hint = "run a campaign with this plan, or name a campaign's directory to evaluate it anyway"
         raise UsageError(f"{campaign.path}: it tested something other than {text}: {changes}; {hint}")
     return campaign, plan.gate
@@ -236,3 +246,36 @@ def _parse_stamp(stamp: str) -> float:
         return datetime.strptime(stamp, "%Y%m%dT%H%M%S.%fZ").replace(tzinfo=UTC).timestamp()
     except ValueError:
         return 0.0
+
+
+def require_unchanged(definition: Definition, plan: Plan) -> None:
+    """Raise `UsageError` if the plan would produce different runs than the plan that the campaign was created with."""
+    if changes := _describe_plan_changes(definition, plan, _CHANGEABLE_ON_RESUME):
+        hint = "resume with the original plan, or omit --resume to start a new campaign"
+        raise UsageError(f"{definition.campaign}: the plan has changed: {changes}; {hint}")
+
+
+def _describe_plan_changes(definition: Definition, plan: Plan, ignored: Collection[str]) -> str:
+    """Describe how `plan` differs from the campaign's plan, apart from `ignored` settings. Empty if they are equal."""
+    original, current = (candidate.model_dump(mode="json") for candidate in (definition.load_plan(), plan))
+    if upgrade_legacy_records.is_legacy_plan(definition.plan) and current["axes"]["workload"] == [
+        upgrade_legacy_records.LEGACY_WORKLOAD
+    ]:
+        current["axes"]["workload"] = original["axes"]["workload"]
+    return "; ".join(
+        f"{path} was {before} and is {after}"
+        for path, before, after in _diff_settings(original, current)
+        if path.split(".")[0] not in ignored
+    )
+
+
+def _diff_settings(
+    before: Mapping[str, Any], after: Mapping[str, Any], prefix: str = ""
+) -> Iterator[tuple[str, Any, Any]]:
+    """Yield the path, the old and the new value of each setting that differs."""
+    for name in dict.fromkeys([*before, *after]):
+        old, new = before.get(name), after.get(name)
+        if isinstance(old, Mapping) and isinstance(new, Mapping):
+            yield from _diff_settings(old, new, f"{prefix}{name}.")
+        elif old != new:
+            yield f"{prefix}{name}", old, new

@@ -9,14 +9,13 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import untrusted_files
-from splitbrain.harness.crash_signatures import is_recovery_failure_of_crash
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.failure_signature import Signature, is_recovery_failure_of_crash
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
-from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.upgrade_legacy_records import Spellings
 from splitbrain.harness.untrusted_files import BadRecord, Integer
 from splitbrain.harness.version import VERSION
 

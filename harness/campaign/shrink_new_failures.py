@@ -14,9 +14,8 @@ from splitbrain.harness.campaign import delete_generated_files
 from splitbrain.harness.campaign.audit_completeness import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
 from splitbrain.harness.campaign.failure_groups import FailureGroup, group_failures
-from splitbrain.harness.campaign.forked_processes import ChildProcesses
 from splitbrain.harness.campaign.known_failures import Baseline
-from splitbrain.harness.campaign.local_pool import terminate_process
+from splitbrain.harness.campaign.local_pool import ChildProcesses, terminate_process
 from splitbrain.harness.campaign.plan_schema import Plan
 from splitbrain.harness.options import to_arguments
 from splitbrain.harness.replay_command_line import sensitive_settings, user_code_flags

@@ -28,7 +28,7 @@ from splitbrain.harness.commands.console.flags_from_option_table import (
     with_parameters,
 )
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.gate_options_and_runner import GateOptions, GateRunner, print_decision
+from splitbrain.harness.commands.gate import GateOptions, GateRunner, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import PLAN_KEYS, declare, is_omitted
@@ -222,9 +222,13 @@ def _load_campaign_to_resume(
     Its definition and its plan with `options` applied are returned too. Raises `UsageError` if the plan has changed, if
     it is an incomplete merged campaign, or if it runs custom code that the user has not named.
     """
-    from splitbrain.harness.campaign.find_campaign import find_campaign, find_campaign_to_resume, require_resumable
+    from splitbrain.harness.campaign.find_campaign import (
+        find_campaign,
+        find_campaign_to_resume,
+        require_resumable,
+        require_unchanged,
+    )
     from splitbrain.harness.campaign.load_plan import apply_overrides, load_plan
-    from splitbrain.harness.campaign.plan_diff import require_unchanged
 
     if path is not None and not path.is_file():
         campaign = find_campaign(store, str(path))

@@ -18,7 +18,7 @@ from click.exceptions import Exit
 from splitbrain import checkers
 from splitbrain.checkers import HistoryError, ModelError, Verdict
 from splitbrain.checkers.formats.open_file import STANDARD_INPUT, resolve_history_path
-from splitbrain.checkers.kernels.compilation_status import advise_if_slow
+from splitbrain.checkers.kernels.extension_loader import advise_if_slow
 from splitbrain.harness.commands.check_file import KEYS_SPLIT_NOTE, build_unchecked_result, check_path
 from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions, parse_flags
 from splitbrain.harness.commands.console.click_from_signature import Argument

@@ -1,9 +1,11 @@
 """Check the history in one file or run directory, as `check` and `report` do."""
 
+from __future__ import annotations
+
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from msgspec.structs import replace
 
@@ -12,19 +14,16 @@ from splitbrain.checkers.api import interleave_witnesses
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.inference.check_with_inference import AUTO, ModelCheck, ModelResult
-from splitbrain.checkers.inference.parsing_ambiguity import check_and_confirm
-from splitbrain.checkers.inference.vacuous_history import warn_of_missing_updates
+from splitbrain.checkers.inference.parsing_ambiguity import check_and_confirm, warn_of_missing_updates
 from splitbrain.checkers.models import claims_linearizability
-from splitbrain.checkers.models.property_models import EVENTUAL, is_property_model
+from splitbrain.checkers.models.property_models import EVENTUAL, EVENTUAL_DATATYPES, is_property_model
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER
 from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.file_result import FileResult, LinearizedOperation, UnfinishedOperation
-from splitbrain.harness.commands.recorded_workload import (
-    counts_versions,
-    load_recorded_workload,
-    read_recorded_consistency,
-    read_recorded_isolation,
-)
 from splitbrain.harness.errors import UsageError
+
+if TYPE_CHECKING:
+    from splitbrain.harness.workloads.base import Workload
 
 KEYS_SPLIT_NOTE = "values were read as [key value] and keys checked separately; use --keyed no to keep values whole"
 
@@ -60,9 +59,9 @@ def build_unchecked_result(
 def check_loaded(path: Path, loaded: formats.LoadedHistory, options: CheckOptions, meter: Meter) -> ModelResult:
     """Check a history by its recorded workload if it has one, and otherwise by a model."""
     flags = options.flags
-    isolation = flags.isolation or read_recorded_isolation(path, flags.model)
-    consistency = flags.consistency or read_recorded_consistency(path, flags.model)
-    workload = load_recorded_workload(path, isolation, consistency) if flags.model == AUTO else None
+    isolation = flags.isolation or _read_recorded_isolation(path, flags.model)
+    consistency = flags.consistency or _read_recorded_consistency(path, flags.model)
+    workload = _load_recorded_workload(path, isolation, consistency) if flags.model == AUTO else None
     if workload is not None and (workload.name == "bank" or not flags.negative_balances):
         result = workload.check(loaded.history, meter.part(steps=options.budget.steps).budget)
         return ModelResult(workload.name, result, (), _describe_unused_options(flags, result), consistency)
@@ -171,3 +170,56 @@ def _list_linearization(outcome: ModelResult) -> Iterator[LinearizedOperation]:
         for op in interleave_witnesses(result):
             process, key, value, reply = map(to_json_value, (op.process, op.key, op.value, op.result))
             yield LinearizedOperation(process, op.recorded_as or op.f, key, value, reply, op.status, op.line, str(op))
+
+
+def counts_versions(directory: Path) -> bool:
+    """Return whether the versions in a recorded run are known to count the updates of each key."""
+    from splitbrain.harness.stored_runs.saved_run import read_test
+    from splitbrain.harness.systems import SYSTEMS
+    from splitbrain.harness.systems.client import COUNTED
+
+    name = read_test(directory).system or "raft"  # old records name no system, since there was only Raft
+    return name in SYSTEMS and SYSTEMS[name].versions == COUNTED
+
+
+def _read_recorded_isolation(path: Path, model: str) -> str | None:
+    """Return the isolation level at which a recorded run was checked, or None if the path is no run of transactions."""
+    if not path.is_dir() or model not in ("auto", LIST_APPEND, RW_REGISTER):
+        return None
+    from splitbrain.harness.stored_runs.saved_run import read_isolation_level
+
+    return read_isolation_level(path)
+
+
+def _read_recorded_consistency(path: Path, model: str) -> str | None:
+    """Return the consistency that the adapter of a recorded run declared, or None if it does not apply."""
+    if not path.is_dir() or model not in ("auto", *EVENTUAL_DATATYPES):
+        return None
+    from splitbrain.harness.stored_runs.saved_run import read_test
+
+    return read_test(path).consistency
+
+
+def _load_recorded_workload(
+    directory: Path, isolation: str | None = None, consistency: str | None = None
+) -> Workload | None:
+    """Return the workload of a run, or None if the model should be guessed from the history instead.
+
+    Guessing gives the same verdict for registers, and is the only option for a history without a run. Custom code that
+    a run names is never loaded.
+    """
+    if not directory.is_dir():
+        return None
+    # Imported only for directories: the import takes longer than checking most histories.
+    from splitbrain.harness.stored_runs.saved_run import read_test
+    from splitbrain.harness.workloads import WORKLOADS
+    from splitbrain.harness.workloads.register import Register
+
+    name = read_test(directory).workload
+    if name not in WORKLOADS or WORKLOADS[name].check is Register.check:
+        return None
+    workload = WORKLOADS[name]()
+    workload.isolation, workload.consistency = isolation, consistency
+    if consistency is not None and not (consistency == EVENTUAL and workload.can_be_eventual):
+        return None
+    return workload if isolation is None or workload.has_transactions else None

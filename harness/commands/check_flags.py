@@ -253,8 +253,7 @@ def _parse_pairs(option: str, arguments: Several, form: str) -> dict[str, str]:
 def _require_level(isolation: str | None) -> None:
     """Raise `UsageError` unless `isolation` is None or the name of an isolation level."""
     if isolation is not None:
-        from splitbrain.checkers.transactions.level_names import parse_level
-        from splitbrain.checkers.transactions.levels import LEVELS
+        from splitbrain.checkers.transactions.levels import LEVELS, parse_level
 
         try:
             parse_level(isolation)

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from click.exceptions import Exit
 
-from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.errors import INVALID, UNKNOWN, VALID
 from splitbrain.harness.escape import short
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
@@ -50,8 +50,8 @@ def compare_command(
     else:
         terminal.lines(render_comparison(first.name, second.name, comparison).splitlines())
     if comparison.new:
-        raise Exit(exit_codes.INVALID)
-    raise Exit(exit_codes.UNKNOWN if missing else exit_codes.VALID)
+        raise Exit(INVALID)
+    raise Exit(UNKNOWN if missing else VALID)
 
 
 def _describe_gaps(audit: Audit) -> Iterator[str]:

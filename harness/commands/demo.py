@@ -8,12 +8,12 @@ from typing import Annotated
 from click.exceptions import Exit
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.execute_and_print import execute, print_results
 from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.define_test import define
+from splitbrain.harness.errors import INVALID, VALID
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.choose_environment import choose
 from splitbrain.harness.store import create_run_directory
@@ -51,4 +51,4 @@ def demo_command(
         verdicts.append(results.verdict)
     as_expected = verdicts == [Verdict.VALID, Verdict.INVALID]
     terminal.lines(["", f"expected valid, then invalid; found {verdicts[0]}, then {verdicts[1]}"])
-    raise Exit(exit_codes.VALID if as_expected else exit_codes.INVALID)
+    raise Exit(VALID if as_expected else INVALID)

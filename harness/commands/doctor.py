@@ -19,7 +19,7 @@ from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.checkers.kernels.compilation_status import HOW_TO_COMPILE, explain_uncompiled
+from splitbrain.checkers.kernels.extension_loader import HOW_TO_COMPILE, explain_uncompiled
 from splitbrain.harness.agent import layer_daemons
 from splitbrain.harness.agent.libfaketime_probe import find_library
 from splitbrain.harness.commands.console.click_from_signature import Flag

@@ -22,8 +22,8 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
-from splitbrain.harness.report.regression_history_and_model import choose_history
 from splitbrain.harness.report.regression_test_source import (
+    choose_history,
     render_live_test,
     render_recorded_test,
     render_simulated_test,
@@ -31,9 +31,9 @@ from splitbrain.harness.report.regression_test_source import (
 )
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.replay_artefact import Artefact, read_artefact
-from splitbrain.harness.shrink.real_nodes.measure_scenario import MIN_TIME_LIMIT_S
+from splitbrain.harness.shrink.original_as_simulated_test import find_run
+from splitbrain.harness.shrink.real_nodes.fresh_clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
-from splitbrain.harness.shrink.recorded_failure import find_run
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted_files import require_file

@@ -1,10 +1,17 @@
-"""`splitbrain gate`: decide whether a campaign passes."""
+"""`splitbrain gate`: decide whether a campaign passes. `campaign --gate` shares its options and its reports.
+
+The criteria for passing are in `harness.campaign.gate`.
+"""
 
 from __future__ import annotations
 
+import os
+import re
 import time
+from collections.abc import Sequence
+from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import msgspec
 from click.exceptions import Exit
@@ -12,7 +19,258 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import dataclass_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.gate_options_and_runner import GateOptions, GateRunner, print_decision
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import shell
+from splitbrain.harness.store import replace_file
+
+if TYPE_CHECKING:
+    from splitbrain.harness.campaign.directory import CampaignDirectory
+    from splitbrain.harness.campaign.gate import GateDecision
+    from splitbrain.harness.campaign.known_failures import Baseline
+    from splitbrain.harness.campaign.plan_schema import Gate
+    from splitbrain.harness.stored_runs.row import Row
+
+REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
+
+_RATE_OPTIONS = ("max_rate", "confidence", "max_unknown", "max_inconclusive")
+_COVERAGE_OPTIONS = ("faults", "operations", "leader_changes", "minority_leader_cuts", "majority_leader_cuts")
+
+
+@dataclass(frozen=True, kw_only=True)
+class GateOptions:
+    """The options of the gate. Each field is a command-line flag."""
+
+    baseline: Annotated[Path | None, Flag(help="A file of accepted failures.")] = None
+    write_baseline: Annotated[
+        Path | None, Flag(help="Write a baseline that accepts this campaign's failures and those in --baseline.")
+    ] = None
+    max_rate: Annotated[float | None, Flag(help="The failure rate must be below this; 0.01 is 1 %.")] = None
+    confidence: Annotated[float | None, Flag(help="The confidence level for --max-rate; 0.95 is 95 %.")] = None
+    max_unknown: Annotated[float | None, Flag(help="The maximum fraction of unknown or crashed runs.")] = None
+    max_inconclusive: Annotated[float | None, Flag(help="The maximum fraction of inconclusive runs.")] = None
+    faults: Annotated[
+        int | None,
+        Flag(
+            help="In each combination of options, at least this many faults of each type "
+            "must have evidence that they took effect."
+        ),
+    ] = None
+    operations: Annotated[int | None, Flag(help="The minimum number of operations that got a reply.")] = None
+    leader_changes: Annotated[int | None, Flag(help="The minimum number of leader changes.")] = None
+    minority_leader_cuts: Annotated[
+        int | None, Flag(help="The minimum number of partitions that cut the leader off from the majority.")
+    ] = None
+    majority_leader_cuts: Annotated[
+        int | None, Flag(help="The minimum number of partitions that leave the leader with a majority.")
+    ] = None
+    threshold: Annotated[
+        list[str] | None, Flag(help="A performance limit to meet, such as p99<500ms for latency; repeatable.")
+    ] = None
+    report: Annotated[
+        str | None, Flag(help="Reports to write, separated by commas: junit, json, markdown, images.")
+    ] = None
+    to: Annotated[Path | None, Flag(help="The directory for reports; by default the campaign's directory.")] = None
+    artefact: Annotated[
+        str | None, Flag(help="The name of the CI artifact that holds the reports, for the GitHub step summary.")
+    ] = None
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The settings of `[gate]` in a plan that these options replace."""
+        coverage = self._get_specified_values(_COVERAGE_OPTIONS)
+        thresholds = {"thresholds": self.threshold} if self.threshold else {}
+        return {
+            **self._get_specified_values(_RATE_OPTIONS),
+            **thresholds,
+            **({"coverage": coverage} if coverage else {}),
+        }
+
+    @property
+    def flags(self) -> list[str]:
+        """The flags that were given."""
+        values = {field.name: getattr(self, field.name) for field in fields(self)}
+        return [f"--{name.replace('_', '-')}" for name, value in values.items() if value not in (None, [])]
+
+    def _get_specified_values(self, names: Sequence[str]) -> dict[str, Any]:
+        """Return the values of the named options that are not None."""
+        return {name: value for name in names if (value := getattr(self, name)) is not None}
+
+
+class GateResult(NamedTuple):
+    """The gate's decision on a campaign, and the rows that it is based on."""
+
+    campaign: CampaignDirectory
+    rows: Sequence[Row]
+    decision: GateDecision
+
+
+class GateRunner:
+    """Evaluates the gate for a campaign, and reports the decision.
+
+    The constructor raises `UsageError` for invalid options, so that they are rejected before the campaign runs.
+    """
+
+    def __init__(self, options: GateOptions, terminal: Terminal) -> None:
+        """Read the baseline, and create the directory `--to`."""
+        from splitbrain.harness.campaign import known_failures
+
+        self._options = options
+        self._terminal = terminal
+        self._reports = _parse_reports(options.report)
+        _require_writable(options.write_baseline, options.to)
+        self.accepted = (
+            known_failures.read_baseline(options.baseline)
+            if options.baseline is not None
+            else known_failures.EMPTY_BASELINE
+        )
+
+    def remove_reports(self) -> None:
+        """Remove old reports of the requested kinds from the directory `--to`. Does nothing without that option.
+
+        They would be mistaken for new ones if the gate never ran.
+        """
+        if (to := self._options.to) is not None:
+            for kind in self._reports:
+                pattern = re.escape(REPORTS[kind]).replace("1", r"\d+")
+                for path in (path for path in to.glob("*") if re.fullmatch(pattern, path.name)):
+                    self._terminal.best_effort(str(path), path.unlink)
+
+    def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:
+        """Audit the campaign, evaluate `gate` on its runs, print any notices, and return the result."""
+        from splitbrain.harness.campaign.audit_completeness import audit_campaign
+        from splitbrain.harness.campaign.gate import evaluate_gate
+
+        records = audit_campaign(campaign)
+        decision = evaluate_gate(records.rows, gate, self.accepted, records.planned)
+        notices = [*self._list_baseline_warnings(campaign), *decision.notices]
+        for notice in notices:
+            self._terminal.say(notice)
+        return GateResult(campaign, records.rows, msgspec.structs.replace(decision, notices=notices))
+
+    def _list_baseline_warnings(self, campaign: CampaignDirectory) -> list[str]:
+        """Return a warning if the baseline could hide new failures, with the command that rewrites it."""
+        path, entries = self._options.baseline, self.accepted.failures
+        unscoped, legacy = sum(entry.scope is None for entry in entries), sum(entry.legacy for entry in entries)
+        problems = []
+        if not self.accepted.every_check:
+            problems.append("accepts every other failure in a run that has a listed failure")
+        if unscoped:
+            problems.append(f"has unscoped entries ({unscoped} of {len(entries)}), which apply to every test")
+        if legacy:
+            problems.append(f"has entries from runs of an earlier release ({legacy} of {len(entries)})")
+        if not problems:
+            return []
+        file = shell(str(path))
+        command = f"splitbrain gate {shell(str(campaign.path))} --baseline {file} --write-baseline {file}"
+        return [
+            f"{path} {' and '.join(problems)}, so it may excuse new failures. Rewrite it from a campaign of this "
+            f"release with `{command}`, review it, and delete the entries that are still unscoped or legacy"
+        ]
+
+    def report(self, result: GateResult) -> None:
+        """Write the requested files and the GitHub annotations. A failure to do so does not change the decision."""
+        options, terminal = self._options, self._terminal
+        terminal.best_effort(f"--write-baseline {options.write_baseline}", lambda: self._write_baseline(result.rows))
+        terminal.best_effort("--report", lambda: self._write_reports(result))
+        self._annotate_on_github(result)
+
+    def _write_baseline(self, rows: Sequence[Row]) -> None:
+        """With `--write-baseline`, write a baseline that accepts the failures in `rows`, and print its new entries."""
+        from splitbrain.harness.campaign import known_failures
+
+        if (path := self._options.write_baseline) is not None:
+            accepted = known_failures.write_baseline(path, rows, self.accepted)
+            for entry in accepted.failures:
+                if entry not in self.accepted.failures:
+                    self._terminal.say(f"now accepted: {entry}")
+            self._terminal.say(f"wrote {path}, which accepts {len(accepted.failures)} kinds of failure")
+
+    def _write_reports(self, result: GateResult) -> None:
+        """Write the reports of `--report` to `--to`, or else to the campaign's directory. Raises `UsageError`."""
+        from splitbrain.harness.report.campaign_failure_examples import save_images
+
+        to = self._options.to or result.campaign.path
+        for kind in self._reports:
+            path = to / REPORTS[kind]
+            try:
+                to.mkdir(parents=True, exist_ok=True)
+                if kind == "images":
+                    for image in save_images(result.campaign.store, result.decision.failures, to):
+                        self._terminal.say(f"wrote {image}")
+                    continue
+                replace_file(path, _render_report(kind, result, self.accepted).encode(errors="replace"))
+            except OSError as error:
+                raise UsageError(f"--to {to}: {error.strerror}; name a writable directory") from error
+            self._terminal.say(f"wrote {path}")
+
+    def _annotate_on_github(self, result: GateResult) -> None:
+        """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
+        from splitbrain.harness.report import campaign_failure_examples, gate_and_comparison_markdown, github
+
+        path = github.find_summary_file(os.environ)
+        if path is None:
+            return
+        self._terminal.runner_commands(github.render_annotations(result.decision))
+        counterexamples = campaign_failure_examples.explain_failures(result.campaign.store, result.decision.failures)
+        report = gate_and_comparison_markdown.render_gate_report(
+            result.campaign.name, result.decision, counterexamples, self._options.artefact
+        )
+        try:
+            with path.open("a", encoding="utf-8") as file:
+                file.write(github.truncate_step_summary(report))
+        except OSError as error:  # does not change the decision
+            self._terminal.error(f"GITHUB_STEP_SUMMARY {path} cannot be written: {error.strerror}")
+
+
+def print_decision(result: GateResult, terminal: Terminal) -> None:
+    """Print the failures, the findings, and last the decision in one line."""
+    from splitbrain.harness.report.campaign_text import render_gate
+    from splitbrain.harness.report.shrink_text import render_shrunk_runs
+
+    *lines, last = render_gate(
+        result.campaign.name, result.decision, render_shrunk_runs(result.campaign.store, result.rows)
+    )
+    terminal.lines(lines)
+    terminal.verdict(result.decision.verdict, last)
+
+
+def _parse_reports(text: str | None) -> list[str]:
+    """Split the comma-separated value of `--report`. Raises `UsageError` for an unknown kind."""
+    kinds = [kind.strip() for kind in text.split(",")] if text else []
+    if unknown := [kind for kind in kinds if kind not in REPORTS]:
+        raise UsageError(f"--report {', '.join(unknown)}: no such report; choose from {', '.join(REPORTS)}")
+    return kinds
+
+
+def _require_writable(baseline: Path | None, to: Path | None) -> None:
+    """Create the directory `to`. Raises `UsageError` if that fails, or if `baseline` is no file in a directory.
+
+    This rejects bad paths before anything is decided.
+    """
+    if baseline is not None and (baseline.is_dir() or not baseline.parent.is_dir()):
+        raise UsageError(f"--write-baseline {baseline}: no such directory; name a writable file")
+    if to is not None:
+        try:
+            to.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise UsageError(f"--to {to}: {error.strerror}; name a writable directory") from error
+
+
+def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
+    """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
+    from splitbrain.harness.report import campaign_failure_examples, gate_and_comparison_markdown, junit, shrink_text
+
+    name, decision = result.campaign.name, result.decision
+    if kind == "junit":
+        return junit.render_junit(
+            name, result.rows, decision, shrink_text.render_shrunk_runs(result.campaign.store, result.rows), accepted
+        )
+    if kind == "markdown":
+        return gate_and_comparison_markdown.render_gate_report(
+            name, decision, campaign_failure_examples.explain_failures(result.campaign.store, decision.failures)
+        )
+    document = {"campaign": name, **msgspec.to_builtins(decision)}
+    return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"
 
 
 @with_parameters(dataclass_parameters(GateOptions))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from click.exceptions import Exit
 
-from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.errors import UNKNOWN, VALID
 from splitbrain.harness.heal import heal, heal_unrecorded
 
 
@@ -25,4 +25,4 @@ def heal_command() -> None:
     complete = heal_unrecorded(say) and complete
     if not lines:
         terminal.lines(["nothing to heal"])
-    raise Exit(exit_codes.VALID if complete else exit_codes.UNKNOWN)
+    raise Exit(VALID if complete else UNKNOWN)

@@ -8,10 +8,9 @@ import sys
 
 from click.exceptions import Abort, Exit
 
-from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.environments import reexec_in_namespace
-from splitbrain.harness.errors import InterruptedElsewhere
+from splitbrain.harness.errors import INTERRUPTED, InterruptedElsewhere
 from splitbrain.harness.heal import heal
 from splitbrain.harness.undo_log import state_directory
 
@@ -31,7 +30,7 @@ def enter_namespace(environment: str) -> None:
         code = reexec_in_namespace.reexecute(command)
         if code in _KILLED_EXIT_CODES:  # a forwarded signal arrived before the child had installed its handlers
             raise Abort
-        if code == exit_codes.INTERRUPTED:
+        if code == INTERRUPTED:
             raise InterruptedElsewhere
         raise Exit(code)
 

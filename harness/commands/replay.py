@@ -1,6 +1,6 @@
 """`splitbrain replay`: re-run a recorded test, from its artefact or its run directory.
 
-`harness.run.build_replay_test` builds the replayed test and interprets its results.
+`harness.run.replay_artefact` builds the replayed test and interprets its results.
 """
 
 from __future__ import annotations
@@ -15,20 +15,17 @@ import msgspec
 from click.exceptions import Abort, Exit
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness import exit_codes
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.execute_and_print import execute, print_results
 from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
-from splitbrain.harness.errors import EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
+from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.bisect_exit_code import BAD, CANNOT_TELL, GOOD, bisect_code
-from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
 from splitbrain.harness.run.first_replay_difference import (
     Difference,
     first_difference,
@@ -37,9 +34,17 @@ from splitbrain.harness.run.first_replay_difference import (
 )
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
-from splitbrain.harness.run.replay_artefact import Artefact, OtherVersion, first_signature, list_failures, read_artefact
-from splitbrain.harness.run.reproduction_rate import find_recurrence, tally_replays
-from splitbrain.harness.shrink.recorded_failure import find_run
+from splitbrain.harness.run.replay_artefact import (
+    Artefact,
+    OtherVersion,
+    build_replay_test,
+    first_signature,
+    is_exact_replay,
+    list_failures,
+    read_artefact,
+)
+from splitbrain.harness.run.reproduction_rate import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
+from splitbrain.harness.shrink.original_as_simulated_test import find_run
 from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.stored_runs.saved_run import SavedResults
 from splitbrain.harness.test import Test
@@ -316,7 +321,7 @@ def _run_for_bisect(replay: Replay, times: int) -> int:
         replay.prepare()
         replay.run(times)
     except Exit as child_exit:  # raised for the child process that ran the replays; an interrupt ends the bisection
-        return child_exit.exit_code if child_exit.exit_code in (GOOD, BAD, exit_codes.INTERRUPTED) else CANNOT_TELL
+        return child_exit.exit_code if child_exit.exit_code in (GOOD, BAD, INTERRUPTED) else CANNOT_TELL
     except (Abort, Interrupted, InterruptedElsewhere):
         raise
     except (UsageError, EnvironmentFailure) as error:

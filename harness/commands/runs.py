@@ -69,7 +69,7 @@ def _validate_choices(option: str, values: Iterable[str], allowed: Collection[st
 
 
 def _print_runs(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> None:
-    from splitbrain.harness.report.stored_runs_text import COLUMNS, format_counts, format_table_row
+    from splitbrain.harness.report.run_details_text import COLUMNS, format_counts, format_table_row
 
     terminal.table(COLUMNS, [format_table_row(row) for row in rows], whole=["run"])
     terminal.lines([format_counts(counts, len(rows))])

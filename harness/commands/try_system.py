@@ -12,7 +12,6 @@ from typing import Annotated, Any
 
 from click.exceptions import Exit
 
-from splitbrain.harness import exit_codes
 from splitbrain.harness import options as options_table
 from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
@@ -21,7 +20,7 @@ from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_na
 from splitbrain.harness.define_test import define
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailure, UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.run import choose_environment
 from splitbrain.harness.run.build_and_run import ignore_proxies, settle_timeouts
@@ -89,7 +88,7 @@ def try_command(
     findings, logs = _run_in_scratch_directory(test, terminal, print_finding)
     code = _choose_exit_code(findings)
     if json:
-        is_right = code == exit_codes.VALID
+        is_right = code == VALID
         terminal.document({"system": system_class.name, "right": is_right, "steps": findings, "logs": logs})
     else:
         shared = {name: getattr(test_options, name) for name in ("env", "nodes", "workload", "system", "tuning")}
@@ -118,7 +117,7 @@ def _run_in_scratch_directory(
             for log in _keep_logs(directory.path, logs):
                 terminal.say(f"log: {log}")
             raise
-        has_failed = _choose_exit_code(findings) == exit_codes.INVALID
+        has_failed = _choose_exit_code(findings) == INVALID
         return findings, _keep_logs(directory.path, logs) if has_failed else []
 
 
@@ -167,8 +166,8 @@ def _choose_exit_code(findings: Sequence[Finding]) -> int:
     """Return the exit code: invalid if a step failed, else unknown if a step was skipped, else valid."""
     outcomes = {finding.outcome for finding in findings}
     if StepOutcome.CHANGE in outcomes:
-        return exit_codes.INVALID
-    return exit_codes.UNKNOWN if StepOutcome.UNTRIED in outcomes else exit_codes.VALID
+        return INVALID
+    return UNKNOWN if StepOutcome.UNTRIED in outcomes else VALID
 
 
 def _format_conclusion(findings: Sequence[Finding], run: str) -> str:

@@ -45,13 +45,11 @@ from splitbrain.harness.environments.base import (
     Pair,
 )
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
-from splitbrain.harness.environments.command_errors import describe_failure, describe_status
 from splitbrain.harness.environments.custom_fault_lifecycle import CustomFaultCalls, FaultMethods
 from splitbrain.harness.environments.disk_and_clock_layers import NodeLayers
-from splitbrain.harness.environments.framed_tcp import connect
-from splitbrain.harness.environments.ip_address_owners import AddressBook
+from splitbrain.harness.environments.framed_tcp import AddressBook, connect
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
-from splitbrain.harness.environments.node_location import NodeLocation, attach_runner
+from splitbrain.harness.environments.node_location import NodeLocation, attach_runner, describe_failure, describe_status
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System

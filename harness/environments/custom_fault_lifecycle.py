@@ -16,8 +16,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.client_threads_and_loops import in_client_thread
-from splitbrain.harness.systems.custom_fault_base import Fault
-from splitbrain.harness.systems.load_custom_faults import create_custom_faults
+from splitbrain.harness.systems.custom_fault_base import Fault, create_custom_faults
 
 _RETRY_S = 0.5
 _POLL_S = 0.02

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import math
 import os
+import shlex
 from collections.abc import Callable, Sequence
+from subprocess import CalledProcessError, CompletedProcess
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
 
 if TYPE_CHECKING:
     from subprocess import CompletedProcess
@@ -25,6 +28,8 @@ It never changes, so that a firewall between machines can be opened for it once 
 """
 
 _RUNNER = "_runner"
+
+_MAX_OUTPUT_CHARACTERS = 300
 
 
 class NodeLocation(msgspec.Struct, frozen=True, dict=True):
@@ -102,7 +107,6 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
         If the command takes longer than `timeout_s`, it is killed and `subprocess.TimeoutExpired` is raised. If `check`
         is true, an exit status other than 0 raises `subprocess.CalledProcessError`.
         """
-        from splitbrain.harness.environments.command_errors import CommandFailed
 
         runner: CommandRunner | None = vars(self).get(_RUNNER)
         if runner is None:
@@ -132,3 +136,26 @@ def to_argv(command: Argument | Sequence[Argument], *arguments: Argument) -> lis
     if not words or not all(isinstance(word, str | int | float | os.PathLike) for word in words):
         raise TypeError(f"a command must be a string or a list of strings, not {words!r}")
     return [os.fspath(word) if isinstance(word, os.PathLike) else str(word) for word in words]
+
+
+class CommandFailed(CalledProcessError):  # noqa: N818 - its base class has the suffix
+    """A `CalledProcessError` whose message names the node and includes the end of the command's output."""
+
+    def __init__(self, node: str, completed: CompletedProcess[str]) -> None:
+        super().__init__(completed.returncode, completed.args, completed.stdout, completed.stderr)
+        self.node = node
+
+    def __str__(self) -> str:
+        return f"{self.node}: {describe_failure(self.cmd, describe_status(self.returncode), self.stdout, self.stderr)}"
+
+
+def describe_status(status: int) -> str:
+    """Describe an exit status, which is -N after signal N."""
+    return f"was ended by signal {-status}" if status < 0 else f"exited with status {status}"
+
+
+def describe_failure(command: Sequence[str], outcome: str, stdout: str, stderr: str) -> str:
+    """Return the command, its outcome, and the end of its stderr, or of its stdout if stderr is empty."""
+    text = command[2] if len(command) == 3 and list(command[:2]) == ["sh", "-c"] else shlex.join(command)
+    output = " ".join((stderr.strip() or stdout.strip())[-_MAX_OUTPUT_CHARACTERS:].split())
+    return f"`{short(text)}` {outcome}" + (f": {short(output, 2 * _MAX_OUTPUT_CHARACTERS)}" if output else "")

@@ -5,19 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.faults.client_partition import ClientsFault
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import custom_fault_type
 from splitbrain.harness.nemesis.faults.disk import DiskFault
-from splitbrain.harness.nemesis.faults.immediate_restart import RestartFault
-from splitbrain.harness.nemesis.faults.kill import KillFault
+from splitbrain.harness.nemesis.faults.kill import KillFault, PauseFault, RestartFault
 from splitbrain.harness.nemesis.faults.leader_transfer import TransferFault
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
-from splitbrain.harness.nemesis.faults.memory import MemoryFault
 from splitbrain.harness.nemesis.faults.packets import PacketsFault
-from splitbrain.harness.nemesis.faults.partition import PartitionFault
-from splitbrain.harness.nemesis.faults.pause import PauseFault
-from splitbrain.harness.nemesis.faults.slow_node import SlowFault
+from splitbrain.harness.nemesis.faults.partition import ClientsFault, PartitionFault
+from splitbrain.harness.nemesis.faults.slow_node import MemoryFault, SlowFault
 from splitbrain.harness.nemesis.faults.trace_triggered import EventFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 

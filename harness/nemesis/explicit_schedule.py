@@ -18,8 +18,16 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
-from splitbrain.harness.nemesis.faults_from_history import RecordedFault, find_failed_attempts, recorded_faults
-from splitbrain.harness.nemesis.history_operations import OVERTIME, RESOLVED, Skipped, start_operation, stop_operation
+from splitbrain.harness.nemesis.history_operations import (
+    OVERTIME,
+    RESOLVED,
+    RecordedFault,
+    Skipped,
+    find_failed_attempts,
+    recorded_faults,
+    start_operation,
+    stop_operation,
+)
 from splitbrain.harness.nemesis.nemesis_option import is_known_fault
 from splitbrain.harness.nemesis.random_schedule import Deadlines, overtime_generator
 from splitbrain.harness.untrusted_files import Integer

@@ -16,10 +16,9 @@ import msgspec
 
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.parameter_units import Parameter
 from splitbrain.harness.nemesis.resolved_fault_base import AbstractStruct, Injection
-from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, SOURCE
+from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, SOURCE, ClusterView
 
 ON: Final = "on"
 """The option of any fault that gives a regular expression: the fault is injected when a node logs a matching line."""

@@ -14,8 +14,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.nemesis.faults_from_history import RecordedFault, recorded_faults
-from splitbrain.harness.nemesis.history_operations import Ended, Evidence, is_proved
+from splitbrain.harness.nemesis.history_operations import Ended, Evidence, RecordedFault, is_proved, recorded_faults
 from splitbrain.harness.nemesis.nemesis_option import format_fault
 from splitbrain.harness.systems.client import is_answer
 

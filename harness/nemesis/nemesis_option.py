@@ -14,8 +14,7 @@ from splitbrain.harness.nemesis.fault import NODES, ON, Fault
 from splitbrain.harness.nemesis.parameter_units import format_number
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.custom_fault_base import FAULT_NAME
-from splitbrain.harness.systems.load_custom_faults import list_custom_faults
+from splitbrain.harness.systems.custom_fault_base import FAULT_NAME, list_custom_faults
 
 ALL = "all"
 NONE = "none"

@@ -1,4 +1,4 @@
-"""The interface of an injection: a fault resolved to nodes, which can be applied, observed and undone.
+"""An injection and its evidence: a fault resolved to nodes, which can be applied, observed and undone.
 
 An injection holds everything needed to repeat the fault in another run. Only `apply` and `undo` change the cluster; all
 other methods are pure. `nemesis.controller` decides the order of these steps.
@@ -13,8 +13,7 @@ import msgspec
 
 from splitbrain.harness.agent.measurement_types import Listener, PortUse
 from splitbrain.harness.environments.base import FaultActions, Node, NodeObservation, PacketFilter, Pair
-from splitbrain.harness.nemesis.evidence import nonzero_counts
-from splitbrain.harness.nemesis.history_operations import Evidence
+from splitbrain.harness.nemesis.history_operations import STILL_SERVED_BY, Evidence, with_unproved_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 
@@ -118,3 +117,40 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
     def undo_evidence(self, observed: Observations) -> Evidence:
         """Return additional evidence from after it was undone. Pure."""
         return {}
+
+
+def nonzero_counts(counts: Iterable[tuple[Node, int]]) -> dict[Node, int]:
+    """Return the counts by node, without those that are 0."""
+    return {node: count for node, count in counts if count}
+
+
+def build_node_evidence(nodes: Iterable[Node], measures: Mapping[str, Mapping[Node, object]]) -> Evidence | None:
+    """Return the measures as evidence, listing the nodes that lack any of them. Return None if all are empty."""
+    unseen = [node for node in nodes if not all(measure.get(node) for measure in measures.values())]
+    return with_unproved_nodes(measures, unseen) if any(measures.values()) else None
+
+
+def build_process_evidence(
+    measure: Mapping[Node, object], name: str, nodes: Sequence[Node], missed: Mapping[Node, Sequence[Listener]]
+) -> Evidence | None:
+    """Return the evidence for a fault on processes: `measure` under the key `name`, if it covers all nodes.
+
+    `missed` lists the processes that the fault missed and that still serve a node's port. If there are any, the
+    evidence names them and marks their nodes as unproved.
+    """
+    serving = {node: ", ".join(map(str, listeners)) for node, listeners in missed.items() if listeners}
+    if serving:
+        return with_unproved_nodes({name: measure, STILL_SERVED_BY: serving}, list(serving))
+    return {name: measure} if len(measure) == len(nodes) else None
+
+
+def describe_missing_filters(nodes: Sequence[Node], now: ClusterObservation, kind: PacketFilter) -> str | None:
+    """Return a message naming the nodes whose packet filter of that kind has disappeared, or None."""
+    unfiltered = [node for node in nodes if kind not in now.nodes[node].caught]
+    return f"the packet filter of {', '.join(unfiltered)} is gone" if unfiltered else None
+
+
+def describe_remaining_filters(now: ClusterObservation, kind: PacketFilter) -> str | None:
+    """Return a message naming the nodes that still have a packet filter of that kind, or None."""
+    nodes = [node for node, observation in now.nodes.items() if kind in observation.caught]
+    return f"packet filters are still in place at {', '.join(nodes)}" if nodes else None

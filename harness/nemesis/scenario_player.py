@@ -7,14 +7,13 @@ from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Node
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.cluster_view import Trigger
 from splitbrain.harness.nemesis.fault import NODES, ON
 from splitbrain.harness.nemesis.history_operations import Begun, Continued, Skipped
-from splitbrain.harness.nemesis.log_watcher import LogWatcher
 from splitbrain.harness.nemesis.random_schedule import MAX_EXTENSION_S, random_request
 from splitbrain.harness.nemesis.scenario import PREVIOUS, Roles, Start, Step, Stop, Wait, WaitForLog
 from splitbrain.harness.nemesis.select_faults import RecurringFault
-from splitbrain.harness.nemesis.targets import SOURCE
+from splitbrain.harness.nemesis.targets import SOURCE, Trigger
+from splitbrain.harness.nemesis.trace_watcher import LogWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _POLL_S = 0.1

@@ -13,16 +13,14 @@ from random import Random
 from splitbrain.harness.environments.base import FaultActions, Future
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.cluster_view import Trigger
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.faults.trace_triggered import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
 from splitbrain.harness.nemesis.history_operations import Continued, Skipped
-from splitbrain.harness.nemesis.log_watcher import LogWatcher
 from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
 from splitbrain.harness.nemesis.select_faults import RecurringFault
-from splitbrain.harness.nemesis.targets import SOURCE
-from splitbrain.harness.nemesis.trace_watcher import TraceWatcher
+from splitbrain.harness.nemesis.targets import SOURCE, Trigger
+from splitbrain.harness.nemesis.trace_watcher import LogWatcher, TraceWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _TRIGGER_TIMEOUT_S = 2.0

@@ -16,9 +16,7 @@ from splitbrain.harness.environments.base import Runtime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.cluster_view import Trigger
 from splitbrain.harness.nemesis.controller import Announce, FaultController
-from splitbrain.harness.nemesis.faults_from_history import extract_request
 from splitbrain.harness.nemesis.history_operations import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -26,9 +24,11 @@ from splitbrain.harness.nemesis.history_operations import (
     Continued,
     FaultOutcome,
     Skipped,
+    extract_request,
     start_operation,
     stop_operation,
 )
+from splitbrain.harness.nemesis.targets import Trigger
 
 _POLL_S = 0.1
 _PENDING_UNDO_TIMEOUT_S = 10.0

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from splitbrain.harness.campaign.compare import compare_campaigns
-from splitbrain.harness.campaign.count_flaky_tests import count_flaky
 from splitbrain.harness.campaign.directory import CampaignDirectory
-from splitbrain.harness.campaign.failure_groups import FailureGroup
+from splitbrain.harness.campaign.failure_groups import FailureGroup, count_flaky
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.report.campaign_page import render_campaign_page

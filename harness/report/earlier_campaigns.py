@@ -9,8 +9,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.campaign.audit_completeness import Audit, audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
-from splitbrain.harness.campaign.failure_groups import FailureGroup
-from splitbrain.harness.campaign.failure_versions import find_failure_versions
+from splitbrain.harness.campaign.failure_groups import FailureGroup, find_failure_versions
 from splitbrain.harness.campaign.find_campaign import list_campaigns
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs.row import Row

@@ -1,26 +1,26 @@
-"""Render the details of one stored run for a terminal, as `splitbrain show` prints them."""
+"""Render stored runs for a terminal: the table of `splitbrain runs`, and the details of `splitbrain show`."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from datetime import datetime
 from pathlib import Path
 
 from splitbrain.checkers.models import claims_linearizability
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.nemesis.fault_impact_rows import Effect, FaultRow
-from splitbrain.harness.report.fault_evidence_text import describe_evidence
-from splitbrain.harness.report.operation_errors import render_error_lines
-from splitbrain.harness.report.power_failure_losses import read_losses
-from splitbrain.harness.report.run_text import check_lines
-from splitbrain.harness.report.stored_runs_text import format_timestamp
+from splitbrain.harness.report.fault_evidence_text import describe_evidence, read_losses
+from splitbrain.harness.report.run_text import check_lines, render_error_lines
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.saved_run import SavedResults, read_test
 
 _MAX_FAULTS_SHOWN = 6
 _MAX_DETAILS_SHOWN = 5
 _MAX_LOST_FILES_SHOWN = 4
 _KEEPS_LABELS = {"all": "all files", "results": "results only", "row": "row only"}
+
+COLUMNS = ("began", "verdict", "seconds", "cell", "seed", "version", "run", "signature or reason")
 
 
 def render_run_details(store: Path, row: Row, results: SavedResults | None) -> list[str]:
@@ -32,7 +32,7 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
         f"run            {store / row.run}",
         f"tested         {row.cell.tested}",
         f"cell           {row.cell}, seed {row.seed}",
-        f"began          {format_timestamp(row.began)}, took {row.seconds:.1f} s, version {row.version or 'unknown'}",
+        f"began          {_format_timestamp(row.began)}, took {row.seconds:.1f} s, version {row.version or 'unknown'}",
         *([f"campaign       {row.campaign}"] if row.campaign else []),
         f"verdict        {row.verdict}: {row.reason}",
         *(f"signature      {signature}" for signature in row.failures if signature),
@@ -107,3 +107,33 @@ def _render_statistics(row: Row) -> Sequence[str]:
         f"latency        {latency or 'unknown'}",
         f"availability   {available}; recovery {recovery}",
     ]
+
+
+def format_table_row(row: Row) -> tuple[str, ...]:
+    """Return the cells of the row for `COLUMNS`."""
+    verdict = row.ended if row.verdict is Outcome.CRASH else row.verdict.value
+    explanation = "" if row.verdict is Outcome.VALID else str(row.signature or row.reason)
+    texts = (
+        *(
+            _format_timestamp(row.began),
+            verdict,
+            f"{row.seconds:.1f}",
+            str(row.cell),
+            "" if row.seed is None else str(row.seed),
+        ),
+        *(row.version, row.run, explanation),
+    )
+    return tuple(map(terminal, texts))
+
+
+def format_counts(counts: Mapping[str, int], shown: int) -> str:
+    """Return the number of runs by verdict, and how many of them are shown."""
+    total = sum(counts.values())
+    kinds = ", ".join(f"{count} {verdict}" for verdict, count in counts.items()) or "none"
+    hidden = f"; showing the newest {shown}, see --limit" if shown < total else ""
+    return f"{total} runs: {kinds}{hidden}"
+
+
+def _format_timestamp(began: float) -> str:
+    """Return the local date and time."""
+    return datetime.fromtimestamp(began).strftime("%Y-%m-%d %H:%M:%S")

@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
+import msgspec
+
+from splitbrain.checkers.formats.open_file import open_binary
+from splitbrain.checkers.history import Event
 from splitbrain.checkers.models import claims_linearizability
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.replay_command_line import list_confirmations, replay_command, user_code_flags
-from splitbrain.harness.report.operation_errors import render_error_lines
+from splitbrain.harness.run.coverage_checks import error_shares
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.scenario_rounds import Round, measure_rounds
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test
+from splitbrain.harness.untrusted_files import BadRecord, require_file
 
 
 class CheckLine(Protocol):
@@ -208,3 +214,23 @@ def _render_counts(results: Results) -> list[str]:
         *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
         *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
     ]
+
+
+def render_error_lines(history: Path) -> list[str]:
+    """Return the most frequent errors, each with its share of all operations; none if there is no history."""
+    try:
+        require_file(history)
+        with open_binary(history) as lines:
+            operations = sum(b'"type":"invoke"' in line for line in lines)
+        with open_binary(history) as lines:
+            shares = error_shares(_decode_error_events(lines), operations)
+    except (OSError, ValueError, BadRecord):
+        return []
+    return [f"errors         {entry.count} x {entry.error} ({entry.share:.1%} of operations)" for entry in shares]
+
+
+def _decode_error_events(lines: Iterable[bytes]) -> Iterator[Event]:
+    for line in lines:
+        if b'"error":' in line:  # most lines have no error and need not be decoded
+            with suppress(msgspec.DecodeError):  # the last line of a run that was killed
+                yield msgspec.json.decode(line, type=Event)

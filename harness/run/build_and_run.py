@@ -20,7 +20,7 @@ from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.swarm import describe_profile
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.load_custom_checks import find_ignored_checks
+from splitbrain.harness.systems.custom_check_base import find_ignored_checks
 from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS

@@ -5,9 +5,12 @@ Environments are imported on first use, so that a short simulation does not pay 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from splitbrain.harness import undo_log
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
@@ -15,13 +18,15 @@ from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.errors import UsageError, needs_linux
-from splitbrain.harness.nemesis.layer_selection import select_layers
+from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
+from splitbrain.harness.nemesis.select_faults import select_layers
+from splitbrain.harness.run.select_run_faults import select_run_faults
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
 from splitbrain.harness.test import Test
 
 if TYPE_CHECKING:
-    from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
+    from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess
 
 _AUTO_CANDIDATES = ("docker", "local", "sim")
 """The candidates for `--env auto`, most realistic first. Environments on existing machines must be named explicitly."""
@@ -123,6 +128,27 @@ def _require_simulated_programs(system: str) -> None:
 
 def ssh_access(test: Test) -> SshAccess:
     """Return how to log in to the test's machines. Raises `UsageError` for a file that is missing."""
-    from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
+    from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess
 
     return SshAccess.from_names(test.identity, test.known_hosts, test.accept_unknown_hosts)
+
+
+def find_simulator_limits(test: Test) -> tuple[frozenset[Capability], Mapping[str, str]]:
+    """Return the capabilities and the obstacles of a simulated test's environment. Raises `UsageError`."""
+    system = test.new_system()
+    environment = create_environment(test, system, Path(), lambda notice: None)
+    return environment.capabilities, environment.run(environment.find_obstacles)
+
+
+def list_simulated_kinds(test: Test, names: Iterable[str]) -> set[tuple[str, str]]:
+    """Return the (fault, kind) pairs of the named faults that a simulated test can inject. Raises `UsageError`.
+
+    A fault that has no kinds gets an empty one.
+    """
+    system, limits, kinds = SYSTEMS.find(test.system), find_simulator_limits(test), set[tuple[str, str]]()
+    for name in names:
+        alone = replace(test, nemesis=(NemesisSpec(name, {}, interval_s=1.0),), optional_faults=())
+        with suppress(UsageError):  # none of its kinds is possible
+            (fault,), _ = select_run_faults(alone, system, test.environment, *limits)
+            kinds |= {(name, kind) for kind in fault.kinds}
+    return kinds

@@ -1,22 +1,27 @@
 """Check that a run tested anything: its operations were answered and overlapped, and its faults took effect.
 
 If not, the verdict is `unknown`, never valid.
+
+The most frequent client errors are always shown, since a run can be valid although most calls failed.
 """
 
 from __future__ import annotations
 
+import re
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from splitbrain.checkers.history import Event, Key, Process
+import msgspec
+
+from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
 from splitbrain.harness.nemesis.history_operations import describe_missed_processes, unproved_nodes
 from splitbrain.harness.run.check_outcome import Check
-from splitbrain.harness.run.client_error_summary import describe_last_error
 from splitbrain.harness.systems.client import ANSWERS, Blocking
+from splitbrain.harness.systems.timeouts import describe_setting
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -24,6 +29,8 @@ _MIN_UPDATES_TO_EXPECT_OVERLAP = 100
 """With this many updates, at least two should overlap if the clients really run concurrently."""
 
 _NO_TRIGGER_HINT = "No trigger event occurred: add a fault that causes one, such as partition, kill or membership."
+
+_MAX_LISTED_ERRORS = 3
 
 
 def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Check:
@@ -130,3 +137,38 @@ def _describe_unproved_fault(row: FaultRow) -> str:
         return f"{fault} {partly} {', '.join(unproved_nodes(row.evidence))} ({request})"
     hint = fault_type(row.fault).unproved_hint
     return f"{fault} had no effect: no evidence of {request}{hint and f'; {hint}'}"
+
+
+class ErrorShare(msgspec.Struct, frozen=True):
+    """An error message, how often it occurred, and that count as a fraction of all operations."""
+
+    error: str
+    count: int
+    share: float
+
+
+def error_shares(events: Iterable[Event], operations: int) -> list[ErrorShare]:
+    """Return the most frequent errors and one entry for all others, each as a share of `operations`."""
+    failed = (event for event in events if event.error and event.error not in ANSWERS and event.process != NEMESIS)
+    counts = Counter(f"{event.f}: {event.error}" for event in failed)
+    most_frequent = counts.most_common(_MAX_LISTED_ERRORS)
+    if rest := counts.total() - sum(count for _, count in most_frequent):
+        most_frequent.append(("other errors", rest))
+    return [ErrorShare(short(error), count, count / max(operations, count)) for error, count in most_frequent]
+
+
+def find_last_error(events: Sequence[Event]) -> object:
+    """Return the error of the last client operation that got no regular reply; None if there is none."""
+    errors = (event.error for event in reversed(events) if event.process != NEMESIS and event.error)
+    return next((error for error in errors if error not in ANSWERS), None)
+
+
+def is_timeout_error(error: object) -> bool:
+    """Return whether an error reads like a timeout, be it ours or one in the words of a client library."""
+    return re.search("timed out|timeout|deadline", str(error), re.IGNORECASE) is not None
+
+
+def describe_last_error(error: object, operation_timeout_s: float) -> str:
+    """Return `last error: ...`, with the setting to change if the error is a timeout."""
+    hint = f"; if operations need more than {operation_timeout_s:g} s, raise {describe_setting('operation_timeout')}"
+    return f"last error: {error}{hint if is_timeout_error(error) else ''}"

@@ -14,9 +14,8 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Connections, Environment, Node
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.escape import short
-from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
-from splitbrain.harness.run.violation_records import DescribedViolation
-from splitbrain.harness.systems import custom_check_base, load_custom_checks
+from splitbrain.harness.run.check_outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.systems import custom_check_base
 from splitbrain.harness.systems.base import System
 
 _RULE = "the custom check failed"
@@ -76,7 +75,7 @@ async def _run_checks(
 ) -> dict[str, Check]:
     logs = _NodeLogs(run, environment.nodes)
     rows = {}
-    for declared in load_custom_checks.list_checks(system):
+    for declared in custom_check_base.list_checks(system):
         nodes = [environment.location(node) for node in environment.nodes] if has_recovered else _UnrecoveredNodes()
         rows[declared.name] = await _run_with_timeout(declared, system, events, logs, nodes)
     return rows

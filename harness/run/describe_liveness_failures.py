@@ -1,28 +1,102 @@
-"""Build the violations of a cluster that did not recover, stalled or crashed.
+"""Whether a cluster answered its clients, and the violations of one that did not recover, stalled or crashed.
 
-Their rules are part of signatures, and must never change; see `violation_records`.
+Their rules are part of signatures, and must never change; see `check_outcome`.
+
+A stall is a period in which no fault was active, but client operations kept failing.
+
+The final phase cannot detect a cluster that was stuck until the next fault freed it. Reads and updates are examined
+separately, because a leader that commits nothing may still serve reads.
 """
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Sequence
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from itertools import takewhile
 
 import msgspec
 
-from splitbrain.checkers.history import Key
+from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.harness.agent.measurement_types import ProcessExit
-from splitbrain.harness.legacy_failure_signatures import without_details
-from splitbrain.harness.run.cluster_stalls import Stall
+from splitbrain.harness.failure_signature import without_details
+from splitbrain.harness.nemesis.history_operations import recorded_faults
+from splitbrain.harness.run.check_outcome import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
 from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.violation_records import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
 from splitbrain.harness.systems.base import Problem
+from splitbrain.harness.systems.cas_objects import CONTENDED
+from splitbrain.harness.systems.client import is_answer
 from splitbrain.harness.systems.timeouts import describe_setting
+
+_MAX_COUNTED_GAP_NS = 1_500_000_000
+"""The most that a gap between two failures adds to a stall. Clients may have been idle, or the harness suspended."""
+
+_NON_STALL_ERRORS = (CONTENDED, "session_expired", "unreachable")
+"""Error codes that end a stall. The first two come from the state machine, so the log is advancing. The last comes from
+nodes that are starting.
+"""
 
 _RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
 _MAX_PRINTED_KEYS = 5
 _UNCAUGHT_EXCEPTION = 1
 """The exit code of Python after an exception that nothing caught."""
+
+_DOWN_AFTER_NS = 1_500_000_000
+_MIN_FAILURES = 10
+
+
+class Stall(msgspec.Struct, frozen=True):
+    """`count` consecutive failures of one kind of operation, "read" or "update". `error` is that of the last."""
+
+    kind: str
+    begin_ns: int
+    end_ns: int
+    count: int
+    error: str
+
+
+def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: float) -> Stall | None:
+    """Return the first fault-free period of `limit_s` in which all updates or all reads failed, or None.
+
+    The time before the first fault is not examined.
+    """
+    completions = [event for event in events if event.process != NEMESIS and event.type != "invoke"]
+    times = [event.time for event in completions]
+    for begin_ns, end_ns in _find_quiet_periods(events):
+        quiet = completions[bisect_left(times, begin_ns) : bisect_left(times, end_ns)]
+        for kind in ("update", "read"):
+            same_kind = [event for event in quiet if (event.f in reads) == (kind == "read")]
+            if failed := _find_failure_streak(same_kind, limit_s):
+                return Stall(kind, failed[0].time, failed[-1].time, len(failed), str(failed[-1].error))
+    return None
+
+
+def _find_quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]]:
+    """Yield the start and end of each period after the first fault in which no fault is active."""
+    healed_ns: float | None = None
+    for fault in recorded_faults(events):
+        if healed_ns is not None and healed_ns < fault.start.invoked_ns:
+            yield healed_ns, fault.start.invoked_ns
+        healed_ns = max(healed_ns or 0, math.inf if fault.ended is None else fault.ended.completed_ns)
+    if healed_ns is not None:
+        yield healed_ns, math.inf
+
+
+def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[Event]:
+    """Return the first sequence of consecutive failures that spans `limit_s`, or an empty list."""
+    failed: list[Event] = []
+    streak_ns = 0
+    for event in completions:
+        if is_answer(event) or str(event.error).endswith(_NON_STALL_ERRORS):
+            failed, streak_ns = [], 0
+            continue
+        streak_ns += min(event.time - failed[-1].time, _MAX_COUNTED_GAP_NS) if failed else 0
+        failed.append(event)
+        if streak_ns >= limit_s * 1e9:
+            return failed
+    return []
 
 
 def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
@@ -140,3 +214,33 @@ def _build_liveness_violation(
         lasting=lasting,
         legacy_rule=legacy_rule,
     )
+
+
+def is_down(events: Sequence[Event], now_ns: int, ignored: Collection[str] = ()) -> bool:
+    """Return whether the cluster has answered before, but recent operations have only failed.
+
+    Operations whose names are in `ignored` do not count.
+    """
+    has_failed = False
+    for event in reversed(events):
+        if event.f in ignored:
+            continue
+        if is_answer(event):
+            return has_failed and now_ns - event.time > _DOWN_AFTER_NS
+        has_failed = has_failed or (event.process != NEMESIS and event.type != "invoke")
+    return False
+
+
+def has_served_before_faults(events: Sequence[Event]) -> bool:
+    """Return whether any client got an answer before the first fault."""
+    first_fault_ns = next((event.time for event in events if event.process == NEMESIS), None)
+    return any(is_answer(event) and (first_fault_ns is None or event.time < first_fault_ns) for event in events)
+
+
+def find_never_answered(events: Sequence[Event]) -> Event | None:
+    """Return a failed completion of an operation type that never succeeded and often failed before the first fault."""
+    answered = {event.f for event in events if is_answer(event)}
+    before_faults = takewhile(lambda event: event.process != NEMESIS, events)
+    failed = [event for event in before_faults if event.type != "invoke" and event.f not in answered]
+    counts = Counter(event.f for event in failed)
+    return next((event for event in reversed(failed) if counts[event.f] >= _MIN_FAILURES), None)

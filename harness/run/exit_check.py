@@ -8,13 +8,11 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.crash_signatures import format_crash_rule
 from splitbrain.harness.escape import short
-from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
+from splitbrain.harness.failure_signature import format_crash_rule
+from splitbrain.harness.run.check_outcome import Check, DescribedViolation, Failure, failed_check
 from splitbrain.harness.run.describe_liveness_failures import crash_violation
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.exit_policy import ExitPolicy
-from splitbrain.harness.run.violation_records import DescribedViolation
+from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy
 
 _CAUSE_PATTERNS = (r"(?i)\bpanic", r"(?i)assert|invariant|terminate called", r"(?i)\bfatal\b|got signal|sanitizer")
 """What programs print when they crash, most telling first. The last line is often part of a stack trace."""

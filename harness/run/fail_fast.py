@@ -11,9 +11,8 @@ from pathlib import Path
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.nemesis.faults_from_history import recorded_faults
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.exit_policy import ExitPolicy, find_unexplained_exits, follows_corruption
+from splitbrain.harness.nemesis.history_operations import recorded_faults
+from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy, find_unexplained_exits, follows_corruption
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.raft_invariant_check import check_raft_invariants
 from splitbrain.harness.workloads.base import Workload

@@ -27,7 +27,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
 from splitbrain.harness.nemesis.faults.trace_triggered import EventFault, correct_delay
-from splitbrain.harness.run import locate_log_match
+from splitbrain.harness.run import log_patterns
 from splitbrain.harness.store import HISTORY, PRINTED_LINES
 from splitbrain.harness.stored_runs.saved_run import SavedResults, SavedTest, convert_or_none, read_results, read_test
 from splitbrain.harness.untrusted_files import MAX_INTEGER, BadRecord, Integer, node_files, require_file
@@ -87,9 +87,9 @@ def shorten(entries: Sequence[TimelineEntry], max_entries: int) -> list[Timeline
 
 def find_fatal_line_s(run: Path, results: SavedResults, check: str) -> float | None:
     """Return when a simulated program printed the line that made this check fail, if that is how it failed."""
-    if check != locate_log_match.CHECK:
+    if check != log_patterns.CHECK:
         return None
-    return locate_log_match.find_printed_s(locate_log_match.find_cited_line(run, results))
+    return log_patterns.find_printed_s(log_patterns.find_cited_line(run, results))
 
 
 def find_earlier_violations(results: SavedResults, check: str) -> dict[str, TimelineEntry]:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.checkers.anomalies.legacy_violation_signature import legacy_rule
+from splitbrain.checkers.anomalies.violation_signature import legacy_rule
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.linearizability.combine_keys import drop_partial_key_count, format_invalid_reason
@@ -17,10 +17,8 @@ from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
 from splitbrain.harness.escape import short
-from splitbrain.harness.failure_signature import Identity, plain_words
-from splitbrain.harness.legacy_failure_signatures import without_details
-from splitbrain.harness.run.check_outcome import Check, Failure, crashed_check, failed_check
-from splitbrain.harness.run.violation_records import DescribedViolation
+from splitbrain.harness.failure_signature import Identity, plain_words, without_details
+from splitbrain.harness.run.check_outcome import Check, DescribedViolation, Failure, crashed_check, failed_check
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test
 

@@ -13,21 +13,26 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow, fault_rows
-from splitbrain.harness.nemesis.faults_from_history import recorded_faults
+from splitbrain.harness.nemesis.history_operations import recorded_faults
 from splitbrain.harness.nemesis.select_faults import is_skipped
 from splitbrain.harness.run.check_outcome import Check
-from splitbrain.harness.run.client_error_summary import ErrorShare, error_shares, find_last_error, is_timeout_error
-from splitbrain.harness.run.coverage_checks import check_nemesis, check_stats
+from splitbrain.harness.run.coverage_checks import (
+    ErrorShare,
+    check_nemesis,
+    check_stats,
+    error_shares,
+    find_last_error,
+    is_timeout_error,
+)
 from splitbrain.harness.run.exit_check import ExitRow, check_exits, exit_rows
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.exit_policy import find_unexplained_exits, follows_corruption
+from splitbrain.harness.run.exit_monitor import Exit, find_unexplained_exits, follows_corruption
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.run.log_patterns import check_log_patterns
 from splitbrain.harness.run.raft_invariant_check import check_raft_invariants
 from splitbrain.harness.run.recovery_check import check_recovery, excuse_corruption
 from splitbrain.harness.run.scenario_rounds import Round
 from splitbrain.harness.run.verdict_inputs import RunObservations
-from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
+from splitbrain.harness.stored_runs.upgrade_legacy_records import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import HasCaveats
 from splitbrain.harness.test import Test

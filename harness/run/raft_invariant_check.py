@@ -7,8 +7,7 @@ from pathlib import Path
 
 from splitbrain.checkers.raft.check_traces import check_invariants
 from splitbrain.harness.environments.base import Node, Origin
-from splitbrain.harness.run.check_outcome import Check, Failure, crashed_check, failed_check
-from splitbrain.harness.run.violation_records import broken_invariants
+from splitbrain.harness.run.check_outcome import Check, Failure, broken_invariants, crashed_check, failed_check
 
 
 def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | None = None) -> Check:

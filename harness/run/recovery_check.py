@@ -10,19 +10,19 @@ from collections.abc import Sequence
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
-from splitbrain.harness.nemesis.faults_from_history import recorded_faults
-from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
-from splitbrain.harness.run.client_error_summary import describe_last_error, find_last_error, is_timeout_error
-from splitbrain.harness.run.cluster_stalls import find_first_stall
+from splitbrain.harness.nemesis.history_operations import recorded_faults
+from splitbrain.harness.run.check_outcome import Check, Failure, LivenessViolation, failed_check
+from splitbrain.harness.run.coverage_checks import describe_last_error, find_last_error, is_timeout_error
 from splitbrain.harness.run.describe_liveness_failures import (
+    find_first_stall,
+    find_never_answered,
+    has_served_before_faults,
     lasting_fault_violation,
     recovery_failures,
     stall_violation,
     unserved_violation,
 )
-from splitbrain.harness.run.is_cluster_answering import find_never_answered, has_served_before_faults
 from splitbrain.harness.run.verdict_inputs import RunObservations
-from splitbrain.harness.run.violation_records import LivenessViolation
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS

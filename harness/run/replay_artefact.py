@@ -1,7 +1,12 @@
 """Artefacts: small files that hold everything needed to reproduce a failure.
 
 An artefact may be read by a different version than the one that wrote it. Its first two fields, the format and the
-version, are therefore read first, before the rest is decoded. `harness.run.build_replay_test` replays artefacts.
+version, are therefore read first, before the rest is decoded. `harness.run.replay_artefact` replays artefacts.
+
+The simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes is never the
+same twice, so there the recorded fault schedule is injected again, as many times as requested.
+
+`harness.commands.replay` runs the tests and prints the output.
 """
 
 from __future__ import annotations
@@ -16,10 +21,13 @@ from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.formats.open_file import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.harness import untrusted_files
+from splitbrain.harness.define_test import with_schedule
+from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature, signature_of
 from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
+from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.test import Test
@@ -154,3 +162,29 @@ def _decode(path: Path, content: bytes, kind: type[T], version: str = "") -> T:
         raise OtherVersion(f"{path}: {made_by}which splitbrain {VERSION} cannot read: {error.reason}") from error
     except BadRecord as error:
         raise UsageError(f"{error}; {_PATH_HINT}") from error
+
+
+def is_exact_replay(artefact: Artefact, environment: str) -> bool:
+    """Return whether a replay in that environment repeats the run exactly, not just its faults."""
+    return environment == artefact.definition.environment == SimEnvironment.name
+
+
+def build_replay_test(artefact: Artefact, environment: str, number: int, aim_anew: bool = False) -> Test:
+    """Return the test for replay `number`, counted from 0.
+
+    In the simulator, replay `number` uses the recorded seed plus `number`. Unless `is_exact_replay` holds, faults
+    follow the recorded schedule, and with `aim_anew` a fault that targeted the leader hits the current leader instead
+    of the recorded node. A scenario is played again instead. In another environment, the options that only some
+    environments have are reset.
+    """
+    seed = artefact.seed + (number if environment == SimEnvironment.name else 0)
+    test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)
+    if is_exact_replay(artefact, environment):
+        return test
+    schedule = tuple(
+        msgspec.structs.replace(window, resolved=None if aim_anew else window.resolved) for window in artefact.schedule
+    )
+    if environment != test.environment:
+        defaults = {name: option.default for name, option in OPTIONS.items() if option.environments}
+        test = msgspec.structs.replace(test, environment=environment, **defaults)
+    return test if test.scenario else with_schedule(test, schedule)

@@ -1,4 +1,4 @@
-"""Count how often the replays of a run reproduce its failure."""
+"""Count how often the replays of a run reproduce its failure, and turn that into an exit code for `git bisect`."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay_artefact import first_signature
 
 _CONFIDENCE = 0.95
+
+GOOD, BAD, CANNOT_TELL = 0, 1, 125
+"""The exit codes that `git bisect run` understands."""
 
 
 # -- how often ---------------------------------------------------------------------------------------------------------
@@ -78,3 +81,14 @@ def confidence_interval(failed: int, runs: int, confidence: float = _CONFIDENCE)
         return 0.0, 1.0
     one_sided = (1 + confidence) / 2
     return 1 - upper_bound(runs - failed, runs, one_sided), upper_bound(failed, runs, one_sided)
+
+
+def bisect_code(failure: Signature | None, outcomes: Sequence[Results]) -> int:
+    """Return the exit code for `git bisect run`: 1 if the recorded check fails, 0 if all is valid, else 125.
+
+    Comparing the check is enough: one bug may look different from version to version.
+    """
+    if any(failure is None or name == failure.checker for results in outcomes for name in results.failed_checks):
+        return BAD
+    valid = bool(outcomes) and all(results.verdict == Verdict.VALID for results in outcomes)
+    return GOOD if valid else CANNOT_TELL

@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.layer_selection import (
+from splitbrain.harness.nemesis.select_faults import (
+    RecurringFault,
     describe_omitted,
     layer_capabilities,
     missing_capabilities,
     select_layers,
+    select_possible_faults,
 )
-from splitbrain.harness.nemesis.select_faults import RecurringFault, select_possible_faults
 from splitbrain.harness.systems.base import System, is_simulated_program
 from splitbrain.harness.test import Test
 

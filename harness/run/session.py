@@ -33,29 +33,26 @@ from splitbrain.harness.nemesis import explicit_schedule, random_schedule
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import CustomFault, stop_abandoned_faults
-from splitbrain.harness.nemesis.faults.immediate_restart import RestartFault
-from splitbrain.harness.nemesis.faults.process_role_targeting import require_known_role
-from splitbrain.harness.nemesis.faults_from_history import recorded_faults
+from splitbrain.harness.nemesis.faults.kill import RestartFault, require_known_role
+from splitbrain.harness.nemesis.history_operations import recorded_faults
 from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
 from splitbrain.harness.nemesis.select_faults import RecurringFault
 from splitbrain.harness.nemesis.trigger_scheduler import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
-from splitbrain.harness.run import external_interference, is_cluster_answering, node_status_samples
-from splitbrain.harness.run.client_worker import Worker
+from splitbrain.harness.run import describe_liveness_failures, external_interference
 from splitbrain.harness.run.custom_checks import build_unknown_row, run_custom_checks
-from splitbrain.harness.run.exit_monitor import ExitMonitor
-from splitbrain.harness.run.exit_policy import ExitPolicy
+from splitbrain.harness.run.exit_monitor import ExitMonitor, ExitPolicy
 from splitbrain.harness.run.fail_fast import ViolationWatch
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.interpreter_loop import Driver, Handler, Preparable
+from splitbrain.harness.run.interpreter_loop import Driver, Handler, Preparable, Worker
 from splitbrain.harness.run.log_patterns import measure_logs
 from splitbrain.harness.run.select_run_faults import select_run_faults
 from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.client import Client, is_answer
+from splitbrain.harness.systems.custom_check_base import list_checks
 from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.systems.load_custom_checks import list_checks
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
@@ -150,7 +147,7 @@ class Session:
         targets = Random(f"{self.test.seed}/targets")
         controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
         if self._policy.watches_machines:
-            node_status_samples.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
+            external_interference.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
         with closing(Nemesis(self.environment, controller, self.recorder.record)) as injector:
             driver = self._create_driver(workers, injector)
             self.observations.began_ns = self.environment.now_ns()
@@ -373,7 +370,7 @@ class Session:
         killed = await external_interference.describe_external_kills(self.environment)
         events, limit_s = self.recorder.events(), self.test.recovery_limit_s
         is_futile = self._has_unhealed_fault or killed or not self._may_serve_clients(events)
-        if is_futile or is_cluster_answering.find_never_answered(events) or membership_problem:
+        if is_futile or describe_liveness_failures.find_never_answered(events) or membership_problem:
             return min(limit_s, _SHORT_RECOVERY_LIMIT_S)
         return limit_s
 
@@ -383,7 +380,7 @@ class Session:
         A slow system may not have answered yet when the first fault begins, and may be restarting ever since.
         """
         if self._policy.starts_instantly:
-            return is_cluster_answering.has_served_before_faults(events)
+            return describe_liveness_failures.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
 
     async def _collect_observations(self, workers: Sequence[Worker]) -> None:
@@ -451,7 +448,7 @@ class Session:
         waiting_limit_s = self.test.time_limit_s + (self.test.recovery_limit_s if is_adaptive else -1)
         has_time = now_ns < events[0].time + waiting_limit_s * 1e9
         ignored = () if self._policy.reads_show_recovery else self._workload.reads
-        return has_time and is_cluster_answering.is_down(events, now_ns, ignored)
+        return has_time and describe_liveness_failures.is_down(events, now_ns, ignored)
 
     async def _select_faults(self) -> Sequence[RecurringFault]:
         """Return the test's faults that can be injected here, and record the others in `observations.skipped`.

@@ -10,8 +10,7 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.harness.environments.base import Origin, OutputRange
 from splitbrain.harness.run.check_outcome import Check
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.exit_policy import ExitPolicy
+from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy
 from splitbrain.harness.run.log_patterns import FetchedLogs
 from splitbrain.harness.run.scenario_rounds import Round
 from splitbrain.harness.systems.client import Blocking

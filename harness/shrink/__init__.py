@@ -1,4 +1,4 @@
-"""Shrink a failing run (`recorded_failure`) to a small test that violates the same rule.
+"""Shrink a failing run (`original_as_simulated_test`) to a small test that violates the same rule.
 
 `workflow.shrink` is the entry point. It calls `real_nodes`, which shrinks on fresh clusters, or `simulator`, which uses
 the other modules here. Both end in a `shrunk_run`, and neither prints anything.

@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from splitbrain.harness.environments.sim_programs.process_watchdog import read_process_state
-from splitbrain.harness.environments.sim_programs.server_pool import measure_child_cpu_s
+from splitbrain.harness.environments.sim_programs.fork_server import measure_child_cpu_s
+from splitbrain.harness.environments.sim_programs.process_channel import read_process_state
 
 _CHECK_PERIOD_S = 0.1
 

@@ -147,7 +147,7 @@ def _serve(connection: Connection, other_end: Connection, scratch: str, has_prog
             before_s, reported_s = reported_s, measure_cpu_s(has_programs)
             connection.send((*outcome, reported_s - before_s))
     if has_programs:  # `multiprocessing` runs no exit handlers
-        from splitbrain.harness.environments.sim_programs.server_pool import close_idle_servers
+        from splitbrain.harness.environments.sim_programs.fork_server import close_idle_servers
 
         close_idle_servers()
 

@@ -16,12 +16,10 @@ from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.build_replay_test import build_replay_test
 from splitbrain.harness.run.refuse_untrusted_options import with_code, with_sensitive_settings
-from splitbrain.harness.run.replay_artefact import Artefact
-from splitbrain.harness.shrink.original_as_simulated_test import to_original
+from splitbrain.harness.run.replay_artefact import Artefact, build_replay_test
+from splitbrain.harness.shrink.original_as_simulated_test import RecordedFailure, to_original
 from splitbrain.harness.shrink.real_nodes.workflow import shrink_to_scenario
-from splitbrain.harness.shrink.recorded_failure import RecordedFailure
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.simulator import Status, run_search, save_shrunk_run
 from splitbrain.harness.shrink.summary_record import Summary

@@ -9,10 +9,8 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.client_error_summary import is_timeout_error
-from splitbrain.harness.run.coverage_checks import count_overlaps
-from splitbrain.harness.smoke_test.adapter_calls import find_blocking, short_repr
-from splitbrain.harness.smoke_test.client_close_check import use_and_close_client
+from splitbrain.harness.run.coverage_checks import count_overlaps, is_timeout_error
+from splitbrain.harness.smoke_test.adapter_calls import find_blocking, short_repr, use_and_close_client
 from splitbrain.harness.smoke_test.shared_cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import System

@@ -20,13 +20,13 @@ from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageErro
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.smoke_test import client_steps, data_isolation_step, node_steps
+from splitbrain.harness.smoke_test import client_steps, node_steps
 from splitbrain.harness.smoke_test.shared_cluster import Fixture
 from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
-from splitbrain.harness.systems.abort_on_adapter_bug import BrokenClients
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
+from splitbrain.harness.systems.user_client_wrapper import BrokenClients
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -73,7 +73,7 @@ STEPS = (
     Step("cas", client_steps.check_cas, ("read",), frozenset({"read", "cas"})),
     Step("versions", client_steps.check_versions, ("read back",), frozenset({"read", "write"})),
     Step("compete", client_steps.check_concurrent_clients, ("start", "read", "write")),
-    Step("data", data_isolation_step.check_data_directory, ("start",)),
+    Step("data", node_steps.check_data_directory, ("start",)),
     Step("close", client_steps.check_close, ("start",)),
     Step("command", node_steps.check_command, ("start",)),
     Step("kill", node_steps.check_kill, ("command",)),

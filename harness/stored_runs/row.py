@@ -11,7 +11,7 @@ from splitbrain.checkers.client_metrics import Statistics
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
-from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
+from splitbrain.harness.stored_runs.upgrade_legacy_records import Spellings
 from splitbrain.harness.untrusted_files import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
 
 

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
 
 from splitbrain.checkers.client_metrics import FaultPeriod, Statistics, statistics
 from splitbrain.checkers.history import Event
+from splitbrain.harness.environments.base import Node, Pair
+from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.history_operations import RecordedFault, recorded_faults
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.stored_runs.partition_leader_sides import find_leader_sides
 from splitbrain.harness.stored_runs.saved_run import SavedResults, read_events, read_results, read_test
 
 
@@ -35,7 +37,7 @@ def read_facts(directory: Path) -> Facts | None:
     events = read_events(directory / HISTORY)
     if events is None:
         return Facts(results=results, statistics=None)
-    sides = Counter(find_leader_sides(events, read_test(directory).node_count))
+    sides = Counter(_find_leader_sides(events, read_test(directory).node_count))
     return Facts(
         results=results,
         statistics=_compute_statistics(events, _list_fault_periods(results)),
@@ -55,3 +57,27 @@ def _compute_statistics(events: Sequence[Event], periods: Sequence[FaultPeriod])
 def _list_fault_periods(results: SavedResults) -> list[FaultPeriod]:
     """Return the times of the faults in nanoseconds."""
     return [(int(row.begin * 1e9), None if row.end is None else int(row.end * 1e9)) for row in results.fault_rows]
+
+
+def _find_leader_sides(events: Sequence[Event], nodes: int) -> Iterator[str]:
+    """Yield the side of each leader in each proven partition: `minority` or `majority`."""
+    for fault in recorded_faults(events):
+        links = _cut_links(fault) if fault.begun.evidence and nodes else None
+        yield from (side_of(leader, links, nodes) for leader in fault.begun.leaders if links)
+
+
+def _cut_links(fault: RecordedFault) -> Collection[Pair]:
+    """Return the links that a recorded fault cut, or nothing if this version does not know the fault."""
+    kind = FAULTS.get(fault.name)
+    if kind is None or fault.begun.resolved is None:
+        return ()
+    try:
+        return kind.decode_injection(fault.begun.resolved).cut_links
+    except msgspec.ValidationError:
+        return ()
+
+
+def side_of(node: Node, links: Collection[Pair], nodes: int) -> str:
+    """Return `majority` if the node can still exchange packets with a majority, itself included, else `minority`."""
+    cut_off = {other for link in links if node in link for other in link} - {node}
+    return "majority" if 2 * (nodes - len(cut_off)) > nodes else "minority"

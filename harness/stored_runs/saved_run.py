@@ -19,15 +19,20 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted_files
 from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failure_signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
-from splitbrain.harness.options import Settings, declare
-from splitbrain.harness.out_of_memory import OUT_OF_MEMORY
+from splitbrain.harness.options import RANDOM_TUNING, Settings, declare
 from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
-from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
 from splitbrain.harness.stored_runs.row import Outcome
-from splitbrain.harness.stored_runs.upgrade_legacy_records import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
+from splitbrain.harness.stored_runs.upgrade_legacy_records import (
+    CURRENT_WORKLOAD,
+    LEGACY_WORKLOAD,
+    Spellings,
+    upgrade_text,
+)
+from splitbrain.harness.systems import SYSTEMS, transaction_client_helpers
 from splitbrain.harness.untrusted_files import BadRecord, Command, Count, Integer
 
 T = TypeVar("T")
@@ -268,3 +273,18 @@ def _check_count(path: Path, name: str, count: int, unit: str, marker: bytes) ->
         return f"{name}: {error.reason}"
     actual = count_occurrences(path, marker)
     return None if actual == count else f"{name} has {actual} of {count} {unit}"
+
+
+def read_isolation_level(directory: Path) -> str | None:
+    """Return the level in the run's results or, if they have none, the level that its built-in system promises.
+
+    Never imports user code that the run refers to. Raises `UsageError` for settings that the system does not have.
+    """
+    results, test = read_results(directory), read_test(directory)
+    for check in results.checks.values() if results else ():
+        if check.isolation is not None:
+            return check.isolation.level
+    if test.workload not in transaction_client_helpers.WORKLOADS or test.system not in SYSTEMS:
+        return None
+    system = SYSTEMS[test.system]
+    return system.isolation_with(system.parse_tuning(None if test.tuning == RANDOM_TUNING else test.tuning))

@@ -15,8 +15,8 @@ from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.systems import cas_objects, transaction_client_helpers
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
-from splitbrain.harness.systems.decode_client_value import decode_stored
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+from splitbrain.harness.systems.transaction_client_helpers import decode_stored
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
 

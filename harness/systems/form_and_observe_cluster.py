@@ -9,7 +9,7 @@ import msgspec
 from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.legacy_failure_signatures import without_details
+from splitbrain.harness.failure_signature import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
 from splitbrain.harness.systems.timeouts import describe_setting
 

@@ -20,8 +20,8 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Definite, Mismatch
-from splitbrain.harness.systems.decode_client_value import decode_stored
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+from splitbrain.harness.systems.transaction_client_helpers import decode_stored
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection

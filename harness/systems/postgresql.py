@@ -19,8 +19,8 @@ from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.systems import cas_objects, transaction_client_helpers
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Versioned
-from splitbrain.harness.systems.decode_client_value import decode_stored
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+from splitbrain.harness.systems.transaction_client_helpers import decode_stored
 
 _ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
 _ISOLATION_LEVELS = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time

@@ -1,13 +1,17 @@
-"""Helpers for transaction clients. A step is ["r", key, None], ["append", key, element] or ["w", key, value]."""
+"""Decode the values that the built-in clients store as JSON, and work on the steps of their transactions.
+
+A step is ["r", key, None], ["append", key, element] or ["w", key, value].
+"""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
+from msgspec import DecodeError, json
+
 from splitbrain.harness.systems.cas_objects import append_element
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.decode_client_value import decode_stored
 
 WORKLOADS = ("list-append", "rw-register")
 Steps = Sequence[Sequence[Any]]
@@ -55,3 +59,17 @@ async def transact_with_cas(transaction: Callable[[Steps], Awaitable[list[Any] |
         return values is not None and apply_steps(steps, dict(zip(keys, values, strict=False)))[0]
     except Definite as error:  # the updates have already been committed
         raise Indefinite(str(error)) from error
+
+
+def decode_stored(raw: bytes | None) -> object:
+    """Return a stored value, or None for a missing key. Anything that is not JSON, even if empty, is returned as text.
+
+    An exception would be recorded as a failed read, which hides the corruption from the checker. Since that text may
+    equal a string that was written, a cas must compare the bytes and not the result of this function.
+    """
+    if raw is None:
+        return None
+    try:
+        return json.decode(raw)
+    except (DecodeError, UnicodeDecodeError, RecursionError):
+        return raw.decode(errors="replace")

@@ -20,8 +20,8 @@ from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import COUNTED, Definite, Mismatch, Versioned
-from splitbrain.harness.systems.decode_client_value import decode_stored
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+from splitbrain.harness.systems.transaction_client_helpers import decode_stored
 
 _SRVR_SHARE = 0.2
 """The share of the status timeout that one `srvr` command gets, since a status call may query several servers."""

@@ -1,15 +1,21 @@
-"""The assertion that a history is linearizable."""
+"""The assertion that a history is linearizable, and the files that are saved when a test fails it."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 
 from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history import History, HistoryError, Operation
+from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.property_models import is_property_model
 from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.svg.violation_image import render_svg
+from splitbrain.checkers.violation import Violation
+from splitbrain.harness.escape import shell
+from splitbrain.harness.testing.history_recorder import Recorder
 
 VIOLATION_ATTRIBUTE = "splitbrain_violation"
 """The attribute of the AssertionError that holds the violation, which the pytest plugin draws."""
@@ -44,3 +50,22 @@ def assert_linearizable(
             )
         vars(error)[VIOLATION_ATTRIBUTE] = result.violation or result.anomaly
         raise error
+
+
+def save_failure_files(recorder: Recorder, directory: Path, error: BaseException) -> Iterator[str]:
+    """Write the history, and a drawing of any violation in `error`, and yield their lines for pytest's report.
+
+    A history that cannot be saved is reported in a line too.
+    """
+    history, drawing = directory / "history.jsonl", directory / "violation.svg"
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        recorder.save(history)
+        yield f"history        {history}"
+        yield f"to check it    splitbrain check {shell(str(history))}"
+    except (HistoryError, OSError) as problem:
+        yield f"history        not kept: {problem}"
+    violation = getattr(error, VIOLATION_ATTRIBUTE, None)
+    if isinstance(violation, Violation | IsolationAnomaly):
+        drawing.write_text(render_svg(violation), encoding="utf-8")
+        yield f"drawing        {drawing}"

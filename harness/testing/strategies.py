@@ -28,7 +28,7 @@ from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.nemesis_option import list_adapter_faults
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
-from splitbrain.harness.run.simulator_capabilities import list_simulated_kinds
+from splitbrain.harness.run.choose_environment import list_simulated_kinds
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.define_from_keywords import define_case
 

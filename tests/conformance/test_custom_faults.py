@@ -16,7 +16,7 @@ import pytest
 from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
 from splitbrain.harness.environments.local import LocalEnvironment
 from support import SUPPORT
 from support.environment_setup import NODES

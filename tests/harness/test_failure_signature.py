@@ -15,8 +15,15 @@ from splitbrain.checkers.raft.violation_kinds import Finding
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
 from splitbrain.harness.agent.measurement_types import ProcessExit
-from splitbrain.harness.failure_signature import Identity, Signature, legacy_signature, plain_words, signature_of
-from splitbrain.harness.legacy_failure_signatures import parse_rule_and_shape, without_details
+from splitbrain.harness.failure_signature import (
+    Identity,
+    Signature,
+    legacy_signature,
+    parse_rule_and_shape,
+    plain_words,
+    signature_of,
+    without_details,
+)
 from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
 from splitbrain.harness.run.describe_liveness_failures import (
     crash_violation,

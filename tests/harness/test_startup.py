@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import exit_codes
+from splitbrain.harness.errors import VERDICTS
 
 REPORT = """
 import atexit, sys
@@ -86,4 +86,4 @@ assert check(History.of_operations(operations), "register").verdict is Verdict.V
 
 
 def test_exit_codes_of_verdicts_are_those_of_the_checkers():
-    assert tuple(verdict.exit_code for verdict in Verdict) == exit_codes.VERDICTS
+    assert tuple(verdict.exit_code for verdict in Verdict) == VERDICTS

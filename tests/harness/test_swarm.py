@@ -16,8 +16,7 @@ from splitbrain.harness import swarm
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
-from splitbrain.harness.run.build_replay_test import build_replay_test
-from splitbrain.harness.run.replay_artefact import build_artefact, read_artefact
+from splitbrain.harness.run.replay_artefact import build_artefact, build_replay_test, read_artefact
 from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case

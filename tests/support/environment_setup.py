@@ -19,7 +19,7 @@ import pytest
 from splitbrain.harness.environments.asyncio_helpers import run_program
 from splitbrain.harness.environments.base import Connection, Environment, Node
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.environments.sim_programs.environment import ProgramEnvironment

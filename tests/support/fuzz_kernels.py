@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, check
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.kernels.compilation_status import find_uncompiled
+from splitbrain.checkers.kernels.extension_loader import find_uncompiled
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.key_decisions import KeyDecisions
 from splitbrain.checkers.linearizability.witness_replay import replay

@@ -9,7 +9,7 @@ from importlib import import_module, reload
 import pytest
 
 from splitbrain import checkers
-from splitbrain.checkers.kernels import compilation_status, extension_loader
+from splitbrain.checkers.kernels import extension_loader
 
 
 @cache
@@ -43,7 +43,7 @@ def uncompiled(same_engines=False):
     with pytest.MonkeyPatch.context() as patch:
         for module, name, source in list_replacements():
             patch.setattr(module, name, source)
-        patch.setattr(compilation_status, "explain_uncompiled", lambda: None)  # or pytest would advise compiling them
+        patch.setattr(extension_loader, "explain_uncompiled", lambda: None)  # or pytest would advise compiling them
         if not same_engines:
             patch.setattr(extension_loader, "load_extension", lambda _: None)
         yield

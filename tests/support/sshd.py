@@ -33,10 +33,10 @@ from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive_context, context_digest
-from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts_option import SshHost
-from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
+from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess
 from support.leftovers import engine_client
 from support.waiting import eventually, only_builder
 

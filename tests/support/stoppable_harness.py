@@ -13,7 +13,7 @@ from pathlib import Path
 from splitbrain.harness import cli
 from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import FaultActions
-from splitbrain.harness.nemesis.faults.process_role_targeting import ProcessInjection
+from splitbrain.harness.nemesis.faults.kill import ProcessInjection
 from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
 from splitbrain.harness.run import session

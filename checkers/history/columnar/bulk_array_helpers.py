@@ -7,7 +7,7 @@ from itertools import accumulate, compress, count
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar import column_kernels
+from splitbrain.checkers.history.columnar import encode_and_pair_kernels
 from splitbrain.checkers.kernels.c_types import Words, make_array
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ def as_words(integers: Iterable[int]) -> Words:
     if isinstance(integers, array) and integers.typecode == "q":
         return integers
     if isinstance(integers, array) and integers.typecode == "i":
-        column_kernels.widen(integers, words := make_array(len(integers)))
+        encode_and_pair_kernels.widen(integers, words := make_array(len(integers)))
         return words
     return array("q", integers)
 
@@ -34,7 +34,7 @@ def gather(column: Sequence[int], indexes: Sequence[int]) -> "Integers":
     if len(indexes) < MIN_KERNEL_SIZE or typecode not in "qi" or not isinstance(column, array):
         return array(typecode, [column[index] for index in indexes])
     output = array(typecode, [0]) * len(indexes)
-    kernel = column_kernels.gather_words if typecode == "q" else column_kernels.gather_half_words
+    kernel = encode_and_pair_kernels.gather_words if typecode == "q" else encode_and_pair_kernels.gather_half_words
     kernel(column, as_words(indexes), output)
     return output
 
@@ -56,12 +56,12 @@ def select_indexes(wanted: Sequence[bool], column: "Integers") -> Sequence[int]:
     if not any(wanted):
         return ()
     indexes = make_array(len(column))
-    return indexes[: column_kernels.find_wanted(as_words(wanted), as_words(column), indexes)]
+    return indexes[: encode_and_pair_kernels.find_wanted(as_words(wanted), as_words(column), indexes)]
 
 
 def first_indexes(numbers: Words, distinct: int) -> Words:
     """Return the index of the first occurrence of each number in a column from `renumber`."""
-    column_kernels.find_first_indexes(numbers, indexes := make_array(distinct))
+    encode_and_pair_kernels.find_first_indexes(numbers, indexes := make_array(distinct))
     return indexes
 
 
@@ -93,12 +93,12 @@ def group_by_key(key: Words, events: Words, keys: int) -> tuple[Groups, Groups]:
     The key with the fewest operations comes first.
     """
     operation_counts, event_counts = make_array(keys), make_array(keys)
-    column_kernels.count_by_key(key, events, operation_counts, event_counts)
+    encode_and_pair_kernels.count_by_key(key, events, operation_counts, event_counts)
     by_size = sort_indexes(range(keys), operation_counts)
     rank = sort_indexes(range(keys), by_size)
     indexes = Groups(make_array(len(key)), as_words(accumulate(gather(operation_counts, by_size), initial=0)))
     key_events = Groups(make_array(len(events)), as_words(accumulate(gather(event_counts, by_size), initial=0)))
-    column_kernels.distribute_by_key(
+    encode_and_pair_kernels.distribute_by_key(
         key, events, gather(indexes.bounds, rank), gather(key_events.bounds, rank), indexes.column, key_events.column
     )
     return indexes, key_events

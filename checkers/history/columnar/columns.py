@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, renumber
-from splitbrain.checkers.history.columnar.column_kernels import find_pending, select_events
+from splitbrain.checkers.history.columnar.encode_and_pair_kernels import find_pending, select_events
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
 from splitbrain.checkers.kernels.c_types import make_array
 

@@ -22,7 +22,6 @@ from splitbrain.checkers.history.columnar.value_table import ValueTable
 from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key
-from splitbrain.checkers.history.mixed_time_formats import TimeFormats
 from splitbrain.checkers.history.operation import (
     MISSING,
     NEMESIS,
@@ -32,7 +31,12 @@ from splitbrain.checkers.history.operation import (
     Key,
     is_mismatch,
 )
-from splitbrain.checkers.history.timestamp_parser import EXPECTED_TIME_FORMAT, parse_timestamp, to_nanoseconds
+from splitbrain.checkers.history.timestamp_parser import (
+    EXPECTED_TIME_FORMAT,
+    TimeFormats,
+    parse_timestamp,
+    to_nanoseconds,
+)
 from splitbrain.checkers.kernels.c_types import Words, make_array
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from splitbrain.checkers.linearizability.counterexample.minimize import Subhisto
 from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model
-from splitbrain.checkers.models.counter_bounds import reports_total
+from splitbrain.checkers.models.counter import reports_total
 
 MAX_UNSUMMARIZED = 10  # operations
 READ_COUNTS_TRIED = (1, 2, 4, 8, 16, 32, 64)

@@ -16,10 +16,15 @@ from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.linearizability import wing_gong
 from splitbrain.checkers.linearizability.counterexample import selection_strategies
 from splitbrain.checkers.linearizability.counterexample.collapse_counter_adds import can_summarize, summarize_additions
-from splitbrain.checkers.linearizability.counterexample.drop_matched_pairs import drop_early_pairs, has_pairs
-from splitbrain.checkers.linearizability.counterexample.explain import format_sentence
-from splitbrain.checkers.linearizability.counterexample.minimize import MAX_EXHAUSTIVE_CUTS, Oracle, Subhistory
+from splitbrain.checkers.linearizability.counterexample.minimize import (
+    MAX_EXHAUSTIVE_CUTS,
+    Oracle,
+    Subhistory,
+    drop_early_pairs,
+    has_pairs,
+)
 from splitbrain.checkers.linearizability.counterexample.possible_states import MAX_STEPS, find_possible_states
+from splitbrain.checkers.linearizability.counterexample.selection_strategies import format_sentence
 from splitbrain.checkers.linearizability.counterexample.shortest_prefix import list_by_return
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.models import Model, State

@@ -5,30 +5,46 @@ Only deletions that preserve linearizability are allowed, so that no operation i
 - single reads;
 - all operations on a connected group of values;
 - everything before a blind write (see `trim_before_blind_write`);
-- the first matched pairs of a lock or queue (see `drop_matched_pairs`);
+- the first matched pairs of a lock or queue (see `minimize`);
 - anything at all, if the history is checked against the model's `with_gaps` variant.
 
 The deletions are repeated until none of them leaves a history that is still rejected.
+
+The history of a lock or a queue has no blind write to cut at, and is shortened by deleting matched pairs.
+
+An owner's nth acquire is undone by its nth release, and the nth enqueue of a value by its nth dequeue. For any k,
+delete the k acquires and the k releases (or enqueues and dequeues) of one owner or value that returned first.
+
+Proof that this preserves linearizability: a linearization stays legal without its first k pairs. If an operation that
+is kept is among those, then an equal one that is deleted comes later in the order, yet returned sooner. So the kept
+operation is still pending at that point, and can take its position. This fails for a stack, whose nth pop may undo any
+push.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
 from msgspec import UNSET
 
-from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.budget import Meter, interruptible
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.counterexample.drop_matched_pairs import drop_early_pairs, has_pairs
 from splitbrain.checkers.linearizability.dispatch import decide
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.trim_before_blind_write import cut_at, find_cut_points, find_latest_failing_cut
 from splitbrain.checkers.models import Model, State, cas_argument
+from splitbrain.checkers.models.hooks import hooks_of
 
 Indexes = Sequence[int]
 ValuesOf = Callable[[Operation], tuple[State, ...] | None]
 MAX_EXHAUSTIVE_CUTS = 64  # operations up to which every cut is tried from the start
+
+Pair = tuple[int, int]
+_GROWTH = 4
 
 
 class Oracle(msgspec.Struct, frozen=True):
@@ -217,3 +233,49 @@ def delta_debug(history: History, groups: Sequence[Indexes], oracle: Oracle, kep
         if size == 1 and len(groups) < count_before and groups:
             size = 2  # one deletion may have enabled another, so try single groups again
     return smallest
+
+
+def has_pairs(model: Model) -> bool:
+    """Return whether matched pairs can be deleted from histories of this model."""
+    return bool(model.datatype) and hooks_of(model).has_pairs(model)  # an altered model has no data type
+
+
+def drop_early_pairs(history: History, model: Model, is_rejected: Callable[[History], bool]) -> History:
+    """Return the history with about the fewest of its latest pairs for which it is still rejected."""
+    pairs, unpaired = match_pairs(history, model)
+    count = 1  # the last pair may contain the operation that cannot be linearized
+    while count < len(pairs):
+        late = [index for pair in pairs[-count:] for index in pair]
+        part = History(list(history.at(sorted({*unpaired, *late}))), history.source)
+        if is_rejected(part):
+            return part
+        count *= _GROWTH
+    return history
+
+
+def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
+    """Return the indexes of the matched pairs, in the order in which they may be deleted, and all others. O(n).
+
+    A dequeue that found the queue empty changes nothing, and is a pair by itself. If an enqueue of null stays
+    unmatched, no pairs are returned.
+    """
+    returned = [~code for code in interruptible(history.columns.events) if code < 0]
+    adds, removals = defaultdict[State, list[int]](list), defaultdict[State, list[int]](list)
+    pairs, pair_name = list[Pair](), hooks_of(model).pair_name
+    for index, op in zip(returned, iter_outlines(history.at(returned)), strict=True):
+        name = pair_name(op)
+        if op.status != "ok":
+            continue
+        if name is None and op.f == "dequeue":
+            pairs.append((index, index))
+            continue
+        same_role, others = (
+            (adds[name], removals[name]) if op.f in ("acquire", "enqueue") else (removals[name], adds[name])
+        )
+        if len(same_role) < len(others):
+            pairs.append((others[len(same_role)], index))
+        same_role.append(index)
+    unpaired = sorted(set(range(len(history))).difference(chain.from_iterable(pairs)))
+    if any(op.f == "enqueue" and op.value is None for op in iter_outlines(history.at(unpaired))):
+        return [], [*range(len(history))]  # a dequeue of null may have removed an element
+    return pairs, unpaired

@@ -5,18 +5,20 @@ ends a failing prefix. A strategy returns a candidate for `find_and_confirm` to 
 """
 
 import dataclasses
+from collections.abc import Container
 from contextlib import suppress
+from pathlib import PurePath
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import format_key, one_line
 from splitbrain.checkers.history.history import prefix_operations
-from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.counterexample.cas_enabling_writes import add_enabling_writes
+from splitbrain.checkers.history.operation import Key, Operation
+from splitbrain.checkers.history.operation_phrases import describe_operation
 from splitbrain.checkers.linearizability.counterexample.collapse_counter_adds import can_summarize
-from splitbrain.checkers.linearizability.counterexample.explain import explain_subhistory, explain_version_conflict
 from splitbrain.checkers.linearizability.counterexample.minimize import (
     MAX_EXHAUSTIVE_CUTS,
     Oracle,
@@ -33,13 +35,17 @@ from splitbrain.checkers.linearizability.counterexample.shortest_prefix import (
     list_by_return,
 )
 from splitbrain.checkers.linearizability.engine_result import Decision
+from splitbrain.checkers.linearizability.register.reported_versions import explain_impossible_reply, find_conflict
+from splitbrain.checkers.linearizability.register.zones import NEVER_WRITTEN_SENTENCE, explain_contradiction
 from splitbrain.checkers.linearizability.trim_before_blind_write import find_latest_failing_cut
-from splitbrain.checkers.models import Model
+from splitbrain.checkers.models import Model, cas_argument
 from splitbrain.checkers.models.collection_helpers import INSERTIONS
 from splitbrain.checkers.models.model import Anomaly
 from splitbrain.checkers.models.queues_and_stack import QUEUES
 
 MAX_LATER_RETURNS = 64  # after an anomaly, among which to look for the first that proves it
+
+MAX_ENABLING_WRITES = 6  # updates that are traced back from a cas
 
 
 class Candidate(NamedTuple):
@@ -85,7 +91,7 @@ def minimize_register_core(history: History, blocked: int, decision: Decision, o
     candidate = choose_by_rules(core, core.place_of(last), replace(decision, core=()), oracle)
     if candidate is None and oracle.rejects(core):
         example = minimize(core, last, oracle)
-        candidate = Candidate(blocked, example, explain_subhistory(example, decision, oracle.model))
+        candidate = Candidate(blocked, example, _explain_subhistory(example, decision, oracle.model))
     return candidate and candidate._replace(known_at=blocked)
 
 
@@ -100,7 +106,7 @@ def choose_by_rules(history: History, blocked: int, decision: Decision, oracle: 
             return None
         core = history.prefix(blocked).part(sorted(decision.core))
         example = minimize_freely(core, oracle.with_model(model.with_gaps))
-        return Candidate(blocked, example, explain_version_conflict(example, model))
+        return Candidate(blocked, example, _explain_version_conflict(example, model))
     anomaly = _reuse_anomaly(history, blocked, decision) or (
         model.find_anomaly and model.find_anomaly(list(history.prefix(blocked)))
     )
@@ -134,7 +140,7 @@ def _minimize_anomaly(
     known_at, anomaly = _find_first_proof(history, blocked, anomaly, model, oracle.meter)
     core, core_oracle = History(anomaly.core, history.source), oracle.with_model(anomaly.judge(model))
     # Only the prefix is searched: an update that returned later would be mistaken for the blocked operation.
-    extended = add_enabling_writes(anomaly, history.prefix(known_at), oracle) if anomaly.relaxed else None
+    extended = _add_enabling_writes(anomaly, history.prefix(known_at), oracle) if anomaly.relaxed else None
     if extended is not None:
         core, core_oracle = extended, oracle
     if len(history) > MAX_SHORT_HISTORY:  # the rules have been run on it already
@@ -180,13 +186,13 @@ def minimize_prefix(history: History, blocked: int, decision: Decision, oracle: 
         is_cheap = len(history) <= MAX_SHORT_HISTORY and not decision.rejected_only_a_part
         example = _minimize_part(history.prefix(blocked), history.operations[blocked], oracle, is_cheap)
         if example is not None:
-            return Candidate(blocked, example, explain_subhistory(example, decision, oracle.model))
+            return Candidate(blocked, example, _explain_subhistory(example, decision, oracle.model))
     known_at, decision = find_shortest_failing_prefix(history, blocked, decision, oracle)
     # The rules may name an anomaly in the new prefix.
     if known_at != blocked and (candidate := choose_by_rules(history, known_at, decision, oracle)):
         return candidate
     example = _minimize_whole(history.prefix(known_at), history.operations[known_at], decision, oracle)
-    return Candidate(known_at, example, explain_subhistory(example, decision, oracle.model))
+    return Candidate(known_at, example, _explain_subhistory(example, decision, oracle.model))
 
 
 def _minimize_part(prefix: History, blocked: Operation, oracle: Oracle, is_cheap: bool) -> Subhistory | None:
@@ -241,3 +247,72 @@ def _minimize_projection(prefix: History, blocked: Operation, oracle: Oracle) ->
             operations = [op for op in prefix if op.call_rank in kept]
             return example._replace(operations=operations, model=model.projected(name))
     return None
+
+
+def _add_enabling_writes(anomaly: Anomaly, prefix: History, oracle: Oracle) -> History | None:
+    """Return the anomaly's core plus the writes that enabled its cas, such that the model itself rejects it.
+
+    Returns None if a few writes do not suffice. The core is then checked against the anomaly's `relaxed` model.
+    """
+    core = {op.call_rank: op for op in anomaly.core}
+    dependent = anomaly.core[0]
+    for _ in range(MAX_ENABLING_WRITES):
+        part = History([core[rank] for rank in sorted(core)], prefix.source)
+        rest = part.part([index for index, op in enumerate(part) if op.call_rank != anomaly.blocked.call_rank])
+        if oracle.rejects(part) and not oracle.rejects(rest):
+            return part
+        producer = (
+            _find_producer(dependent, prefix, core) if oracle.model.single_value and dependent.f == "cas" else None
+        )
+        if producer is None:
+            return None
+        core[producer.call_rank] = dependent = producer
+    return None
+
+
+def _find_producer(cas: Operation, prefix: History, known: Container[int]) -> Operation | None:
+    """Return the last write, or else the last cas, that can have left the value that the cas replaced."""
+    old = cas_argument(cas)[0]
+    writes, cas_writes = [], []
+    for op in prefix:
+        if op.call_rank < cas.return_rank and op.call_rank not in known and op.status != "fail":
+            if op.f == "write" and op.value == old:
+                writes.append(op)
+            elif op.f == "cas" and cas_argument(op)[1] == old:
+                cas_writes.append(op)
+    candidates = writes or cas_writes
+    return candidates[-1] if candidates else None
+
+
+def _explain_subhistory(example: Subhistory, decision: Decision, model: Model) -> str:
+    """Return the clause that explains a minimized counterexample, or "" if no explanation is known."""
+    find_anomaly = example.model.find_anomaly
+    anomaly = find_anomaly and find_anomaly(list(example.operations))
+    if anomaly and len(anomaly.core) > 1:  # a subhistory cannot show that a value was never written
+        return anomaly.sentence
+    if model.with_gaps is not None:
+        return _explain_version_conflict(example, model)
+    from_search = decision.sentence if decision.core and decision.is_exhaustive else ""
+    explanation = explain_contradiction(example.operations, example.model) or from_search
+    if explanation is NEVER_WRITTEN_SENTENCE and example.first_write is not None:  # it may predate the cut
+        return f", but nothing can have written that after {describe_operation(example.first_write)}"
+    return explanation
+
+
+def _explain_version_conflict(example: Subhistory, model: Model) -> str:
+    """Return the clause that explains how versioned replies conflict, or "" if no pair of them shows it."""
+    assert isinstance(model.initial, tuple), "the state is a value and its version"
+    if len(example.operations) == 1:
+        return explain_impossible_reply(example.operations[0], model.initial[0])
+    conflict = find_conflict(example.operations)
+    return conflict.sentence if conflict is not None else ""
+
+
+def format_sentence(blocked: Operation, key: Key, explanation: str, source: str) -> str:
+    """Return what the blocked operation did, why that is impossible, and its line. The caller reports `key`."""
+    key_phrase = "" if blocked.key is None or key is not None else one_line(f" of key {format_key(blocked.key)}")
+    clause = explanation or ", which no order of the operations allows"
+    if not clause.startswith((" ", ",")):  # a custom rule may return a whole sentence
+        clause = f": {clause}"
+    where = f" ({PurePath(source).name}:{blocked.line})" if blocked.line else ""
+    return f"{describe_operation(blocked)}{key_phrase}{clause}{where}"

@@ -1,6 +1,10 @@
-"""Turn a violation into a `Counterexample`: plain data of bounded size."""
+"""Turn a violation into a `Counterexample`: plain data of bounded size.
+
+As in Porcupine, it includes a longest partial linearization, which shows how far the history can be explained.
+"""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import msgspec
 from msgspec import UNSET
@@ -10,17 +14,19 @@ from splitbrain.checkers.history.display import UPDATES, format_value, has_resul
 from splitbrain.checkers.history.display_times import TimeFormatter
 from splitbrain.checkers.history.hashable_values import to_json_value
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.counterexample.partial_linearization import find_longest_partial_linearization
 from splitbrain.checkers.linearizability.counterexample.value_precedence_graph import (
     add_writers,
     build_value_graph,
     find_shortest_cycle,
 )
 from splitbrain.checkers.models import ModelError
+from splitbrain.checkers.models.model import ILLEGAL, Model, State
 from splitbrain.checkers.violation import Counterexample, Precedence, Step, Violation, WindowOperation
 
 MAX_STATES = 100
 MAX_VALUE_BYTES = 4_000  # as JSON
+
+MAX_STEPS = 20_000
 
 
 def serialize_violation(violation: Violation) -> Counterexample:
@@ -79,7 +85,7 @@ def _serialize_partial_order(violation: Violation, rows: Sequence[Operation]) ->
     """Return a longest partial linearization; [] if the model fails in a state that the check never reached."""
     row_of = {op.call_rank: number for number, op in enumerate(rows)}
     try:
-        steps = find_longest_partial_linearization(violation.window, violation.blocked, violation.judge)
+        steps = _find_longest_partial_linearization(violation.window, violation.blocked, violation.judge)
     except ModelError:
         return []
     return [Step(row_of[step.operation.call_rank], format_value(step.state)) for step in steps]
@@ -90,3 +96,54 @@ def _serialize_cycle(violation: Violation) -> list[Precedence]:
     graph = build_value_graph(add_writers(violation.window, violation.prefix, violation.judge), violation.judge)
     edges = find_shortest_cycle(graph) if graph is not None else ()
     return [Precedence(edge.before, edge.after, str(edge)) for edge in edges]
+
+
+class LinearizedOperation(NamedTuple):
+    """An operation of a partial linearization, and the state after it."""
+
+    operation: Operation
+    state: State
+
+
+class _Branch(NamedTuple):
+    remaining: frozenset[int]
+    state: State
+    order: tuple[LinearizedOperation, ...]
+
+
+def _find_longest_partial_linearization(
+    operations: Sequence[Operation], blocked: Operation, model: Model, max_steps: int = MAX_STEPS
+) -> tuple[LinearizedOperation, ...]:
+    """Return a longest legal order of other operations that `blocked` cannot follow, with the state after each.
+
+    The order respects real time. Completed operations count before indeterminate ones, which need not take effect.
+    This is exact for counterexamples of the usual size. Otherwise it is the longest order found in `max_steps` steps.
+    """
+    relevant = [op for op in operations if model.is_relevant(op)]
+    best: tuple[LinearizedOperation, ...] = ()
+    stack, seen = [_Branch(frozenset(range(len(relevant))), model.initial, ())], set()
+    steps = 0
+    while stack and steps < max_steps:
+        branch = stack.pop()
+        if (branch.remaining, branch.state) in seen:
+            continue
+        seen.add((branch.remaining, branch.state))
+        if _measure_order(branch.order) > _measure_order(best) and model.step(branch.state, blocked) is ILLEGAL:
+            best = branch.order
+        earliest_return = min((relevant[index].return_rank for index in branch.remaining), default=0)
+        for index in sorted(branch.remaining, key=lambda index: -relevant[index].call_rank):
+            op = relevant[index]
+            if op.call_rank > earliest_return or op.call_rank == blocked.call_rank:
+                continue
+            steps += 1
+            state = model.step(branch.state, op)
+            if state is not ILLEGAL:
+                stack.append(
+                    _Branch(branch.remaining - {index}, state, (*branch.order, LinearizedOperation(op, state)))
+                )
+    return best
+
+
+def _measure_order(order: Sequence[LinearizedOperation]) -> tuple[int, int]:
+    """Return the number of completed operations in the order, and the number of all."""
+    return sum(step.operation.returned for step in order), len(order)

@@ -12,9 +12,10 @@ read the clock in between.
 
 from dataclasses import dataclass
 
+from splitbrain.checkers.history.columnar.codes import FAIL, INFO, NONE_CODE, OK, TYPE, TYPE_BITS
 from splitbrain.checkers.history.operation import NEVER
 from splitbrain.checkers.kernels import cython_shims as cython
-from splitbrain.checkers.kernels.c_types import Bool, Word, Words
+from splitbrain.checkers.kernels.c_types import Bool, HalfWords, Word, Words
 
 IGNORED, ADD, REMOVE, EMPTY, INDETERMINATE = range(5)  # roles; the last two are removals without a value
 FIFO, LIFO, PRIORITY, UNORDERED = range(4)
@@ -256,3 +257,31 @@ def write_order(sweep: Sweep, order: Words) -> Word:
         order[first] = operation
         operation = sweep.previous[operation]
     return first
+
+
+@cython.ccall
+def encode_recording(
+    calls: HalfWords, ends: HalfWords, code: HalfWords, value: Words, add_code: Word, role: Words, element: Words
+) -> None:
+    """Write the role of each operation of a columnar history, and the code of the value that it added or removed."""
+    for operation in range(len(calls)):
+        call, end = calls[operation], ends[operation]
+        status = code[end] & TYPE if end >= 0 else INFO
+        if status == FAIL:
+            role[operation], element[operation] = IGNORED, NONE_CODE
+        elif code[call] >> TYPE_BITS == add_code:
+            role[operation], element[operation] = ADD, value[call]
+        else:
+            role[operation], element[operation] = REMOVE, value[end] if status == OK else NONE_CODE
+
+
+@cython.ccall
+def mark_empty(role: Words, value: Words) -> Bool:
+    """Mark the removals that returned null, which is 0, as EMPTY. Return false if null was added."""
+    for operation in range(len(role)):
+        if value[operation] == 0:
+            if role[operation] == ADD:
+                return False
+            if role[operation] == REMOVE:
+                role[operation] = EMPTY
+    return True

@@ -32,15 +32,13 @@ from splitbrain.checkers.linearizability.search.kernels.bytecode import (
 )
 from splitbrain.checkers.models import Model, State, cas_argument
 from splitbrain.checkers.models.collection_helpers import INSERTIONS, as_elements, find_duplicate
-from splitbrain.checkers.models.counter_bounds import reports_total
-from splitbrain.checkers.models.kv import initial_string_of_key
-from splitbrain.checkers.models.kv_search_hints import visible_appends
+from splitbrain.checkers.models.counter import reports_total
+from splitbrain.checkers.models.kv import initial_string_of_key, visible_appends
 from splitbrain.checkers.models.locks import ANONYMOUS_OWNER, owner_of, reported_token
 from splitbrain.checkers.models.multi_register import parse_micro_ops
 from splitbrain.checkers.models.queues_and_stack import Bag, priority_key, require_not_null
-from splitbrain.checkers.models.register_with_revisions import NO_VERSION, binding_version
-from splitbrain.checkers.models.registers import is_update, value_after, values_by_version
-from splitbrain.checkers.models.set_contains_anomalies_and_order import parse_contains_result
+from splitbrain.checkers.models.registers import NO_VERSION, binding_version, is_update, value_after, values_by_version
+from splitbrain.checkers.models.sets import parse_contains_result
 
 Program = Sequence[int]
 ALL_BITS = -1

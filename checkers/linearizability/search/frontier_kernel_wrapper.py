@@ -2,17 +2,19 @@
 
 from collections.abc import Callable, Sequence
 
+from splitbrain.checkers.budget import check_deadline
 from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.kernels.c_types import WORD_BYTES
-from splitbrain.checkers.linearizability.search.allocate_arrays import allocate_arrays, enlarge_arrays
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, make_array
 from splitbrain.checkers.linearizability.search.kernels.frontier_per_key import advance_key, load_history, search_keys
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import (
     CONFIGURATION_WORDS,
+    GROUPS,
     SLOT_BITS,
     Scalars,
     Search,
     Sizes,
+    compute_lengths,
     count_words,
 )
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
@@ -24,6 +26,8 @@ States = StateTable | StringStates | VectorStates
 INITIAL_CAPACITY, MIN_CAPACITY = 256, 4
 MAX_INITIAL_WORDS = 1 << 16  # for configurations, which are long if many kinds of operations are indeterminate
 BYTES_PER_KIND = 250  # in the state table
+
+CHUNK_WORDS = 1 << 20  # clearing gigabytes at once would take seconds
 
 
 class MemoryBudgetError(Exception):
@@ -123,7 +127,7 @@ class Layout:
         scalars, sizes = self.scalars, self._grown_sizes
         del self._search  # an array cannot grow while there is a view of it
         try:
-            enlarge_arrays(self._arrays, sizes)
+            _enlarge_arrays(self._arrays, sizes)
         finally:
             self._search = self._bind_arrays()
         self._sizes, scalars.slots, scalars.capacity = sizes, sizes.slots, sizes.capacity
@@ -152,3 +156,21 @@ class Layout:
     def _first_operation(self, key: int) -> int:
         """Return the number of the first operation on a key."""
         return self._arrays["first_operation"][key] if key else 0
+
+
+def allocate_arrays(sizes: Sizes) -> dict[str, Words]:
+    """Return the arrays that a search of these sizes writes, by name. They are all zero."""
+    return {name: make_array(length) for name, length in _list_lengths(sizes)}
+
+
+def _enlarge_arrays(arrays: dict[str, Words], sizes: Sizes) -> None:
+    """Pad the arrays with zeros to these sizes, in place. No kernel may hold a view. Raises BudgetExceededError."""
+    for name, length in _list_lengths(sizes):
+        while (missing := min(length - len(arrays[name]), CHUNK_WORDS)) > 0:
+            check_deadline(missing)
+            arrays[name] += make_array(missing)
+
+
+def _list_lengths(sizes: Sizes) -> list[tuple[str, int]]:
+    """Return the name and the length of each array."""
+    return [(name, length) for names, length in zip(GROUPS, compute_lengths(sizes), strict=True) for name in names]

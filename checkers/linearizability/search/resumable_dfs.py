@@ -17,8 +17,7 @@ from splitbrain.checkers.linearizability.search.kernels import dfs as k
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
-from splitbrain.checkers.linearizability.search.vector_set_allocation import VectorPool
-from splitbrain.checkers.linearizability.search.vector_state_bytecode import VectorStates
+from splitbrain.checkers.linearizability.search.vector_state_bytecode import VectorPool, VectorStates
 from splitbrain.checkers.models import Illegal, Model, State
 
 NAME = "depth-first search"

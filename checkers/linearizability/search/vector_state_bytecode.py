@@ -4,20 +4,23 @@ from collections.abc import Sequence
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.events import Interner
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.c_types import Words, make_array
+from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, make_array
+from splitbrain.checkers.linearizability.search.kernels import vector_set
 from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import allocate_trie
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT
+from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, FIRST, LENGTH, LINK
 from splitbrain.checkers.linearizability.search.transition_table import classify_operation
-from splitbrain.checkers.linearizability.search.vector_set_allocation import VectorPool
 from splitbrain.checkers.models import Model, ModelError, State
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.search.builtin_model_encoders import Encoding
+
+MIN_WORDS, COPY_CHUNK_WORDS = 1 << 11, 1 << 18
 
 
 class VectorStates:
@@ -66,3 +69,35 @@ class VectorStates:
     def state(self, number: int) -> State:
         """Return the state of the model that a vector stands for."""
         return self.encoding.state(self.pool.get_vector(number))
+
+
+class VectorPool:
+    def __init__(self, first: Sequence[int]) -> None:
+        """Create a set that holds the vector `first`, at offset FIRST."""
+        self.words = as_words([FIRST + len(first) - LINK, 0, 0, len(first), 0, len(first), *first])
+        self._resize(max(MIN_WORDS, 8 << len(first).bit_length()))
+
+    @property
+    def bytes(self) -> int:
+        """The size of the pool's array in bytes."""
+        return len(self.words) * WORD_BYTES
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the pool must grow before another vector can be added."""
+        return not vector_set.has_space(self.words)
+
+    def grow(self) -> None:
+        """Double the pool's array, and rehash all vectors into it."""
+        self._resize(2 * len(self.words))
+
+    def get_vector(self, offset: int) -> list[int]:
+        """Return the words of the vector stored at `offset`, as a list."""
+        return self.words[offset : offset + self.words[offset + LENGTH]].tolist()
+
+    def _resize(self, size: int) -> None:
+        """Rehash all vectors into a new array of that size, checking the time budget between chunks."""
+        larger, vector = make_array(size), FIRST
+        while (vector := vector_set.rehash_vectors(self.words, larger, vector, COPY_CHUNK_WORDS)) < self.words[DRAFT]:
+            check_deadline(COPY_CHUNK_WORDS)
+        self.words = larger

@@ -10,10 +10,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from ..launcher.seccomp_notifications import Notification
-from .process_memory import read_memory
 from .shared_page import MAP_FIXED, MMAP, PAGE_SIZE, link_stub
 from .stub_x86_64 import SYMBOLS
-from .tracee import Stop, Tracee, hold_caller
+from .tracee import Stop, Tracee, hold_caller, read_memory
 from .vdso import AT_SYSINFO_EHDR, CLOCK_FUNCTIONS, Vdso
 
 STUB_ADDRESS = 0x5500_5B00_0000

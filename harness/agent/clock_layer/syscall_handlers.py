@@ -7,13 +7,20 @@ import errno
 import struct
 from collections.abc import Callable
 
-from ..launcher.seccomp_filter import Abi, Action, Rule, SystemCall, argument_equals, called_from
-from ..launcher.seccomp_notifications import Notification, run_in_thread
-from .deadlines import read_deadline, repeat_with_true_deadline
-from .process_memory import write_memory
+from ..launcher.seccomp_notifications import (
+    Abi,
+    Action,
+    Notification,
+    Rule,
+    SystemCall,
+    argument_equals,
+    called_from,
+    run_in_thread,
+)
+from .deadlines import TimedCalls, read_deadline, repeat_with_true_deadline
 from .shared_page import PAGE_SIZE, REALTIME, SharedPage
 from .stub_installer import DUP, PAGE_DESCRIPTOR, STUB_ADDRESS, StubInstaller, name_program
-from .timed_calls import TimedCalls
+from .tracee import write_memory
 from .vdso import Vdso
 
 _X32 = 0x40000000

@@ -11,11 +11,12 @@ import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import accumulate
 from pathlib import Path
 from random import Random
 
 from .. import mount_namespaces
-from . import corruption, power_loss
+from . import power_loss
 from .fault_state import Faults
 from .fuse_connection import Connection
 from .handlers import build_handlers
@@ -25,10 +26,15 @@ from .mount import abort_requests, mount
 from .node_ids import NodeIds
 from .protocol import ROOT_ID
 from .sync_handler import SyncHandler
-from .volatile_file import File
+from .volatile_disk import VolatileDisk
+from .volatile_file import PAGE_SIZE, DamagedPage, File, FlippedBit, list_pages
 
 VERBS = ("set_faults", "counts", "sync_all", "lose_power", "keep_failed_writes", "corrupt", "repair", "stop")
 _MS_PER_S = 1000
+
+_BITS_PER_BYTE = 8
+_RANDOM_PAGES = 10_000
+"""How many pages are drawn in search of one that is not all zeros, before all are read in order."""
 
 
 class Daemon:
@@ -107,14 +113,14 @@ class Daemon:
         """Flip a bit in a file that is not `spared`, and return where, if there is one. The node must be down."""
         with self._bypass_kernel():
             self._faults.has_misread = False
-            place = corruption.corrupt(self._disk, Random(seed), self._find_files(spared))
+            place = corrupt(self._disk, Random(seed), self._find_files(spared))
         return None if place is None else {"file": format_path(place[0]), "offset": place[1]}
 
     def repair(self) -> None:
         """Flip the bit back, unless its byte has been replaced. The node must be down."""
         with self._bypass_kernel():
             self._faults.has_misread = False
-            corruption.repair(self._disk)
+            repair(self._disk)
 
     def stop(self, export: bool = False) -> None:
         """Unmount. With `export`, the newest tree replaces what the covered directory held before the mount."""
@@ -151,3 +157,52 @@ class Daemon:
         for name in names:
             self._connection.invalidate_name(ROOT_ID, name)
         self._connection.invalidate_attributes(ROOT_ID)
+
+
+def corrupt(disk: VolatileDisk, random: Random, spared: Collection[File] = ()) -> tuple[bytes, int] | None:
+    """Flip a bit durably, and return its path and offset; None if there is no byte other than zero.
+
+    Zeros are spared because logs are mostly preallocated. Files that `was_written` marks are preferred. There is only
+    one flipped bit at a time, so an earlier one is repaired first.
+    """
+    repair(disk)
+    paths = {inode: path for path, inode in disk.root.walk() if isinstance(inode, File) and inode not in spared}
+    for was_written in (True, False):
+        for file, page in _draw_pages([file for file in paths if file.was_written == was_written], random):
+            content = file.read(page * PAGE_SIZE, PAGE_SIZE)
+            if content.count(0) < len(content):
+                offset = page * PAGE_SIZE + random.choice([index for index, byte in enumerate(content) if byte])
+                disk.write_back(file)
+                file.flipped_bit = FlippedBit(offset, 1 << random.randrange(_BITS_PER_BYTE))
+                _flip_in_store(file, file.flipped_bit)
+                return paths[file], offset
+    return None
+
+
+def repair(disk: VolatileDisk) -> None:
+    """Flip the bit back wherever it still is: in the newest content, and in what a power failure would restore."""
+    for file in disk.files.values():
+        if (bit := file.flipped_bit) is None:
+            continue
+        if bit.is_present:
+            _flip_in_store(file, bit)
+        page, index = divmod(bit.offset, PAGE_SIZE)
+        for batch in file.batches:
+            if isinstance(old := batch.old_pages.get(page), DamagedPage):
+                batch.old_pages[page] = old[:index] + bytes([old[index] ^ bit.mask]) + old[index + 1 :]
+        file.flipped_bit = None
+
+
+def _draw_pages(files: list[File], random: Random) -> Iterator[tuple[File, int]]:
+    """Return random pages that are not holes, and then all of them."""
+    extents = [(file, list_pages(*extent)) for file in files for extent in file.list_extents(0, file.size)]
+    weights = list(accumulate(len(pages) for _, pages in extents))
+    for _ in range(min(_RANDOM_PAGES, weights[-1]) if extents else 0):
+        [(file, pages)] = random.choices(extents, cum_weights=weights)
+        yield file, random.choice(pages)
+    for file, pages in extents:
+        yield from ((file, page) for page in pages)
+
+
+def _flip_in_store(file: File, bit: FlippedBit) -> None:
+    file.store.write(file.number, bit.offset, bytes([file.read(bit.offset, 1)[0] ^ bit.mask]))

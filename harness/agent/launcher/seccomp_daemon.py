@@ -18,8 +18,16 @@ from pathlib import Path
 from .. import layer_daemon_rpc, mount_namespaces
 from ..clock_layer.syscall_handlers import ClockLayer
 from . import launch_aarch64, launch_x86_64
-from .seccomp_filter import INSTRUCTION, Abi, Rule, SystemCall, compile_filter
-from .seccomp_notifications import Listener, Notification, run_in_thread
+from .seccomp_notifications import (
+    INSTRUCTION,
+    Abi,
+    Listener,
+    Notification,
+    Rule,
+    SystemCall,
+    compile_filter,
+    run_in_thread,
+)
 
 EXECUTABLE, LAUNCH_SOCKET, CONTROL_SOCKET = "launch", "launch.sock", "launcher.sock"
 """The names of the daemon's files."""

@@ -14,7 +14,7 @@ import select
 import sys
 from typing import TYPE_CHECKING
 
-from splitbrain.harness import exit_codes
+from splitbrain.harness.errors import CRASH, PIPE_CLOSED
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
@@ -74,7 +74,7 @@ class Streams:
         sys.stderr.flush()
         if failure is None or decided or code != 0:
             return code
-        return exit_codes.PIPE_CLOSED if is_pipe_closed else exit_codes.CRASH
+        return PIPE_CLOSED if is_pipe_closed else CRASH
 
 
 def _reserve_standard_descriptors() -> None:

@@ -4,6 +4,8 @@ Only the named containers are touched. Each gets a sidecar container that joins 
 container that was killed and restarted has a new network namespace without packet filters, so its sidecar must rejoin.
 
 Teardown and `splitbrain heal` remove the packet filters, resume paused containers and start killed ones.
+
+Only `restore`, which undoes the faults of a run, changes the user's container.
 """
 
 from __future__ import annotations
@@ -12,8 +14,10 @@ import asyncio
 import os
 import socket
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, TypeVar
 
 import msgspec
 
@@ -21,11 +25,13 @@ from splitbrain.harness.agent.measurement_types import NO_ROLE
 from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX
 from splitbrain.harness.environments.asyncio_helpers import gather_all
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.docker import container_control, engine, run_resources, sidecar, subnets
+from splitbrain.harness.environments.docker import container_control, engine, run_resources
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
 from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.exec_in_container import kill_commands
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
+from splitbrain.harness.environments.docker.run_resources import VOLUME, remove_container
 from splitbrain.harness.environments.docker.whole_container_base import UnmodifiedImageEnvironment
 from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
@@ -33,6 +39,17 @@ from splitbrain.harness.systems.base import System
 
 if TYPE_CHECKING:
     from docker import DockerClient
+
+_TARGET_LABEL = "splitbrain.beside"
+"""The label of a sidecar that holds the id of the container whose network it has joined."""
+_SIGKILL_EXIT_CODE = 128 + 9
+_REMOVE_FILTERS_SCRIPT = """
+import sys
+from splitbrain.harness.agent.iptables_chains import Filters
+filters = Filters(sys.argv[1])
+for kind in filters.caught():
+    filters.remove(kind)
+"""
 
 T = TypeVar("T")
 
@@ -43,6 +60,111 @@ user's containers must be removed first.
 
 _CONNECT_TIMEOUT_S = 5.0
 _DEADLINE_S = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerNetworking:
+    """Where a running container can be reached: its address in each network, and its published TCP ports."""
+
+    addresses: Mapping[str, str]
+    published: Mapping[int, tuple[str, int]]
+
+
+def inspect_networking(client: DockerClient, name: str) -> ContainerNetworking:
+    """Return the container's addresses and ports. Raises `UsageError` if it is not running or has no network of its
+    own.
+    """
+    from docker.errors import NotFound
+
+    try:
+        details: dict[str, Any] = client.api.inspect_container(name)
+    except NotFound as error:
+        raise UsageError(f"--hosts: there is no container {name}") from error
+    if not details["State"]["Running"] or details["State"]["Paused"]:
+        raise UsageError(f"--hosts: the container {name} is not running: start it first")
+    networks = details["NetworkSettings"]["Networks"] or {}
+    addresses = {network: endpoint["IPAddress"] for network, endpoint in networks.items() if endpoint["IPAddress"]}
+    if not addresses:
+        mode = details["HostConfig"]["NetworkMode"]
+        raise UsageError(f"--hosts: the container {name} has no network of its own, but the mode {mode}")
+    ports = details["NetworkSettings"]["Ports"] or {}
+    published = {
+        int(port.partition("/")[0]): (bindings[0]["HostIp"], int(bindings[0]["HostPort"]))
+        for port, bindings in ports.items()
+        if bindings and port.endswith("/tcp")
+    }
+    return ContainerNetworking(addresses, published)
+
+
+def create_agent(client: DockerClient, name: str, image: str, target: str, labels: Mapping[str, str]) -> None:
+    """Start an idle container for an agent in the network of the container `target`."""
+    from docker.types import Mount
+
+    client.containers.create(
+        image,
+        name=name,
+        labels={**labels, _TARGET_LABEL: client.api.inspect_container(target)["Id"]},
+        cap_drop=["ALL"],
+        cap_add=["NET_ADMIN"],
+        security_opt=["no-new-privileges"],
+        network_mode=f"container:{target}",
+        mounts=[Mount(target=VOLUME, source=None, labels=dict(labels))],
+    ).start()
+
+
+def list_other_agents(client: DockerClient, name: str, agent: str) -> list[str]:
+    """Return the names of the agents beside the container, apart from `agent`."""
+    from docker.errors import NotFound
+
+    try:
+        label = f"{_TARGET_LABEL}={client.api.inspect_container(name)['Id']}"
+    except NotFound:
+        return []
+    sidecars = client.api.containers(all=True, filters={"label": label})
+    return sorted({sidecar["Names"][0].lstrip("/") for sidecar in sidecars} - {agent})
+
+
+def rejoin_network(client: DockerClient, name: str) -> None:
+    """Restart a sidecar, so that it joins the new network namespace of its restarted target."""
+    client.api.restart(name, timeout=1)
+
+
+def restore(client: DockerClient, agent: str, prefix: str, name: str, mark: str | None) -> list[str]:
+    """Undo the faults in container `name`, remove its sidecar `agent`, and return a line for each change.
+
+    A paused container is resumed, and one that SIGKILL ended is started unless it ran out of memory. Neither happens
+    while another run's agent is beside it. Raises OSError if the chains with `prefix` cannot be removed.
+
+    Commands of `node.run` whose mark begins with `mark` are killed, unless it is None.
+    """
+    from docker.errors import APIError, NotFound
+
+    changes = []
+    with suppress(NotFound):  # it was never created, or has been removed before
+        if container_control.inspect_state(client, agent).pid:
+            code, output = client.containers.get(agent).exec_run(
+                ["python3", "-P", "-c", _REMOVE_FILTERS_SCRIPT, prefix]
+            )
+            if code:
+                raise OSError(f"the packet filters of {name} cannot be removed: {output!r}")
+        if mark is not None:
+            with suppress(APIError):  # undoing the faults matters more, and the container may be gone
+                kill_commands(client, name, agent, mark)
+        remove_container(client, agent)
+        changes.append(f"removed {agent}")
+    try:
+        state: dict[str, Any] = client.api.inspect_container(name)["State"]
+    except NotFound:
+        return changes
+    if list_other_agents(client, name, agent):  # then the other run is responsible for its state
+        return changes
+    if state["Paused"]:
+        client.api.unpause(name)
+        changes.append(f"resumed {name}")
+    elif not state["Running"] and state["ExitCode"] == _SIGKILL_EXIT_CODE and not state["OOMKilled"]:
+        client.api.start(name)
+        changes.append(f"started {name}")
+    return changes
 
 
 class AttachEnvironment(UnmodifiedImageEnvironment):
@@ -82,9 +204,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         if (reason := await asyncio.to_thread(self.why_unavailable)) is not None:
             raise UsageError(reason)
         await gather_all(map(self._require_unused, self.nodes))
-        inspections = await gather_all(
-            self._call_engine("look at", node, sidecar.inspect_networking) for node in self.nodes
-        )
+        inspections = await gather_all(self._call_engine("look at", node, inspect_networking) for node in self.nodes)
         networking_by_node = dict(zip(self.nodes, inspections, strict=True))
         network = _find_shared_network(networking_by_node)
         for node, networking in networking_by_node.items():
@@ -100,21 +220,21 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     async def _require_unused(self, node: Node) -> None:
         """Raise `UsageError` if another run uses the container: each would see, and undo, the faults of the other."""
         if others := await self._call_engine(
-            "look at", node, partial(sidecar.list_other_agents, agent=self._agent_container(node))
+            "look at", node, partial(list_other_agents, agent=self._agent_container(node))
         ):
             raise UsageError(
                 f"--hosts: the container {self._hosts[node]} is in use by another run, whose agent is {others[0]}: "
                 "wait for its end, or run `splitbrain heal` if it was killed"
             )
 
-    async def _find_endpoint(self, node: Node, networking: sidecar.ContainerNetworking) -> None:
+    async def _find_endpoint(self, node: Node, networking: ContainerNetworking) -> None:
         """Store in `_endpoints` where the harness reaches the service: at the container's address or a published port.
 
         Raises `UsageError` if it answers at neither.
         """
         direct = (self._locations[node].address, self._system.port)
         machine = await asyncio.to_thread(engine.machine_address)
-        endpoints = [direct] if machine == engine.LOOPBACK or subnets.is_routed(direct[0]) else []
+        endpoints = [direct] if machine == engine.LOOPBACK or run_resources.is_routed(direct[0]) else []
         if (published := networking.published.get(self._system.port)) is not None:
             host, port = published
             endpoints.append((machine if host in ("", "0.0.0.0", "::", engine.LOOPBACK) else host, port))
@@ -132,7 +252,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     async def _create_agent(self, node: Node, image: str) -> None:
         """Create the sidecar container for the node's agent, in the network of the node's container."""
         create = partial(
-            sidecar.create_agent,
+            create_agent,
             name=self._agent_container(node),
             image=image,
             target=self._hosts[node],
@@ -175,12 +295,12 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         if (await self._call_engine("look at", node, container_control.inspect_state)).pid is not None:
             return
         await super().start(node)
-        networking = await self._call_engine("look at", node, sidecar.inspect_networking)
+        networking = await self._call_engine("look at", node, inspect_networking)
         if (address := self._locations[node].address) not in networking.addresses.values():
             raise EnvironmentFailure(
                 f"{node}: its address was {address} before it was started again: give it a fixed one"
             )
-        join = partial(sidecar.rejoin_network, name=self._agent_container(node))
+        join = partial(rejoin_network, name=self._agent_container(node))
         await self._engine.call(f"move the agent of {node}", join, _DEADLINE_S)
         for kind, installed in self._installed_filters.items():
             if (request := installed.get(node)) is not None:
@@ -204,9 +324,9 @@ async def _restore_containers(
 ) -> None:
     """Undo everything that was done to the containers. Raises the first failure after trying all."""
 
-    async def restore(node: Node) -> None:
+    async def restore_node(node: Node) -> None:
         work = partial(
-            sidecar.restore,
+            restore,
             agent=agent_container(token, node),
             prefix=f"{CHAIN_PREFIX}-{token}-{node}",
             name=hosts[node],
@@ -215,10 +335,10 @@ async def _restore_containers(
         for line in await engine.call(f"restore {hosts[node]}", work, _DEADLINE_S):
             say(line)
 
-    await gather_all(map(restore, hosts))
+    await gather_all(map(restore_node, hosts))
 
 
-def _find_shared_network(networking_by_node: Mapping[Node, sidecar.ContainerNetworking]) -> str:
+def _find_shared_network(networking_by_node: Mapping[Node, ContainerNetworking]) -> str:
     """Return the network in which all containers have an address, each its own. Raises `UsageError`."""
     for network in sorted(next(iter(networking_by_node.values())).addresses):
         addresses = [networking.addresses.get(network) for networking in networking_by_node.values()]

@@ -1,4 +1,4 @@
-"""Start, kill and pause whole containers. Each function is a blocking call of the Docker SDK.
+"""Start, kill and pause whole containers, and read their logs. Each function is a blocking call of the Docker SDK.
 
 The engine does this, because the image's content is unknown: it may have no tool to send signals, and its process 1
 would ignore some signals from inside the container.
@@ -6,19 +6,20 @@ would ignore some signals from inside the container.
 
 from __future__ import annotations
 
+import heapq
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.agent.exec_supervisor import NOT_STARTED, CommandResult
 from splitbrain.harness.agent.measurement_types import MAX_LAST_LINES, CpuQuota
-from splitbrain.harness.environments.docker.container_logs import last_log_lines
+from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, shorten_log
 
 if TYPE_CHECKING:
     from docker import DockerClient
-
 
 _STOP_TIMEOUT_S = 10
 _POLL_S = 0.1
@@ -148,3 +149,35 @@ def read_cpu_quota(client: DockerClient, name: str) -> CpuQuota:
 def read_engine_time(client: DockerClient) -> float:
     """Return the Unix time of the engine's machine, by which it stamps the lines of logs."""
     return datetime.fromisoformat(client.api.info()["SystemTime"]).timestamp()
+
+
+def _read_logs(client: DockerClient, names: Sequence[str], **options: Any) -> Iterable[bytes]:  # noqa: ANN401
+    """Return what the containers have printed, in order of time. `options` are those of the SDK's `logs`."""
+    if len(names) == 1:
+        chunks: Iterable[bytes] = client.api.logs(names[0], stream=True, follow=False, **options)
+        return chunks
+    logs = [client.api.logs(name, stream=True, follow=False, timestamps=True, **options) for name in names]
+    return (message.partition(b" ")[2] for message in heapq.merge(*logs))  # each begins with its timestamp
+
+
+def save_log(
+    client: DockerClient, names: Sequence[str], target: Path, since: float, kept_patterns: Sequence[str]
+) -> None:
+    """Write what the containers have printed since that Unix time to a file. A long log is shortened."""
+    target.write_bytes(b"")
+    with target.open("ab", buffering=0) as file:
+        for chunk in _read_logs(client, names, since=since):
+            file.write(chunk)
+            if file.tell() > MAX_LOG_BYTES:
+                shorten_log(target, kept_patterns)
+
+
+def count_log_bytes(client: DockerClient, names: Sequence[str], since: float) -> int:
+    """Return how much the containers have printed since that Unix time."""
+    return sum(map(len, _read_logs(client, names, since=since)))
+
+
+def last_log_lines(client: DockerClient, names: Sequence[str], count: int) -> list[str]:
+    """Return up to `count` of the last non-empty lines that the containers printed."""
+    lines = b"".join(_read_logs(client, names, tail=max(count, MAX_LAST_LINES))).decode(errors="replace").split("\n")
+    return [line.strip() for line in lines if line.strip()][-count:]

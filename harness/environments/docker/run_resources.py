@@ -3,22 +3,37 @@
 See `engine` for threads and deadlines, and `environment` for how a run uses its containers.
 
 Everything created here is labelled with its run and its owner, and found by label only.
+
+Each resource is labelled with the harness process that created it.
+
+A process id is not enough: ids are reused, and restart after a boot and in each PID namespace, such as a container's.
+Together with the start time, the namespace and the boot id it is unique on its host. A process in another namespace is
+invisible from here and must not be treated as dead. Only its undo log shows that its run has ended, because a live run
+keeps the log locked (`harness.undo_log`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import os
+import socket
+import struct
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
-from ipaddress import IPv4Network
+from dataclasses import asdict, dataclass, field, fields
+from ipaddress import IPv4Address, IPv4Network
+from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL, Owner
-from splitbrain.harness.environments.docker.subnets import candidate_subnets
+from splitbrain.harness.agent.procfs import read_process_state
+from splitbrain.harness.environments.asyncio_runtime import boot_id
 from splitbrain.harness.errors import UsageError
 
 if TYPE_CHECKING:
     from docker import DockerClient
+
+LABEL = "splitbrain"
+RUN_LABEL = f"{LABEL}.run"
 
 VOLUME = "/var/lib/splitbrain"
 """Where a container's volume is mounted. It holds the node's data: a container's own file system may sync slowly."""
@@ -27,6 +42,55 @@ NO_FUSE = f"the machine of the Docker Engine has no {FUSE_DEVICE}: run `modprobe
 _PERIOD_US = 100_000
 _SUBNET_IN_USE_ERRORS = ("overlaps", "already used on the host")
 """How Docker and Podman say that a subnet is not free."""
+
+_SUBNET_ATTEMPTS = 8
+_SUBNET_POOLS = tuple(map(IPv4Network, ("10.213.0.0/16", "172.28.0.0/14", "192.168.128.0/17")))
+_SUBNET_BITS = 24
+
+
+@dataclass(frozen=True, slots=True)
+class Owner:
+    """A harness process."""
+
+    host: str
+    boot: str
+    namespace: str
+    pid: str
+    started: str
+
+    @classmethod
+    def current(cls) -> Owner:
+        """Return the owner that identifies this process."""
+        pid = str(os.getpid())
+        return cls(os.uname().nodename, boot_id(), _read_pid_namespace(), pid, _read_start_time(pid) or "")
+
+    @classmethod
+    def from_labels(cls, labels: Mapping[str, str]) -> Owner:
+        """Return the owner that `labels` name. A missing label becomes an empty field, which matches no host."""
+        return cls(*(labels.get(f"{LABEL}.{field.name}", "") for field in fields(cls)))
+
+    def labels(self) -> dict[str, str]:
+        """Return the labels by which `from_labels` recognises this owner."""
+        return {f"{LABEL}.{name}": value for name, value in asdict(self).items()}
+
+    def is_dead(self) -> bool:
+        """Return whether the process has certainly ended; False for one that cannot be seen from here."""
+        if self.host != os.uname().nodename:
+            return False
+        if self.boot != boot_id():
+            return True
+        return self.namespace == _read_pid_namespace() and _read_start_time(self.pid) != self.started
+
+
+def _read_pid_namespace() -> str:
+    """Return the process namespace, in which our process ids are valid."""
+    return os.readlink("/proc/self/ns/pid")
+
+
+def _read_start_time(pid: str) -> str | None:
+    """Return when the process started, in clock ticks since the boot; None if there is no such process."""
+    state = read_process_state(int(pid))
+    return None if state is None else str(state.started)
 
 
 def run_labels(run: str) -> dict[str, str]:
@@ -45,7 +109,7 @@ def create_network(client: DockerClient, run: str, requested: IPv4Network | None
     from docker.errors import APIError
     from docker.types import IPAMConfig, IPAMPool
 
-    candidates = [requested] if requested else candidate_subnets(client)
+    candidates = [requested] if requested else _candidate_subnets(client)
     for subnet in candidates:
         ipam = IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet), gateway=str(subnet[1]))])
         try:
@@ -185,3 +249,47 @@ def find_abandoned_runs(client: DockerClient) -> dict[str, Owner]:
 def _run_filter(run: str) -> dict[str, str]:
     """Return the Docker API filter that selects the run's resources by label."""
     return {"label": f"{RUN_LABEL}={run}"}
+
+
+def _candidate_subnets(client: DockerClient) -> list[IPv4Network]:
+    """Return several candidates, since another harness may take the first."""
+    taken = _read_routed_networks()
+    for network in client.networks.list():
+        for pool in (network.attrs["IPAM"] or {}).get("Config") or []:
+            if ":" not in pool.get("Subnet", ":"):
+                taken.append(IPv4Network(pool["Subnet"]))
+    return list(islice(free_subnets(taken), _SUBNET_ATTEMPTS))
+
+
+def free_subnets(taken: Iterable[IPv4Network]) -> Iterator[IPv4Network]:
+    """Return the private /24 networks that overlap none of `taken`, in a fixed order."""
+    used = tuple(taken)
+    for pool in _SUBNET_POOLS:
+        for subnet in pool.subnets(new_prefix=_SUBNET_BITS):
+            if not any(subnet.overlaps(network) for network in used):
+                yield subnet
+
+
+def is_routed(address: str) -> bool:
+    """Return whether this machine has a specific route to the address. The default route could lead to any host."""
+    return any(IPv4Address(address) in network for network in _read_routed_networks())
+
+
+def _read_routed_networks() -> list[IPv4Network]:
+    return parse_routed_networks(Path("/proc/net/route").read_text(encoding="ascii"))
+
+
+def parse_routed_networks(table: str) -> list[IPv4Network]:
+    """Return the networks in the text of /proc/net/route, without the default route."""
+    networks = []
+    for line in table.splitlines()[1:]:
+        fields = line.split()
+        network = IPv4Network((_parse_hex_address(fields[1]), _parse_hex_address(fields[7])), strict=False)
+        if network.prefixlen > 0:
+            networks.append(network)
+    return networks
+
+
+def _parse_hex_address(hexadecimal: str) -> str:
+    """Return the dotted form of an address that the kernel printed as a number in host byte order."""
+    return socket.inet_ntoa(struct.pack("=L", int(hexadecimal, 16)))

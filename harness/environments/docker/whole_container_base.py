@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import threading
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -31,21 +33,71 @@ from splitbrain.harness.agent.measurement_types import (
     ProcessSample,
 )
 from splitbrain.harness.agent.node_process import decode_exit_status
+from splitbrain.harness.agent.node_supervisor import MAX_LINE_BYTES
 from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
-from splitbrain.harness.environments.docker import container_control, container_logs
+from splitbrain.harness.environments.docker import container_control
 from splitbrain.harness.environments.docker.base import EngineEnvironment
 from splitbrain.harness.environments.docker.exec_in_container import MARK_VARIABLE, ContainerCommand, kill_commands
-from splitbrain.harness.environments.docker.log_stream import LogStream
 from splitbrain.harness.errors import EnvironmentFailure
 
 if TYPE_CHECKING:
     from docker import DockerClient
+    from docker.types import CancellableStream
+
+_POLL_S = 0.1
 
 T = TypeVar("T")
 
 _LOG_FILE = "node.log"
 ENGINE_DEADLINE_S = 30.0
+
+
+class LogStream:
+    """Counts the bytes that a container prints from the Unix time `since` on, and passes its lines to `on_lines`."""
+
+    def __init__(self, client: DockerClient, container: str, since: float) -> None:
+        """Take ownership of the client, and start following."""
+        self.printed_bytes = 0
+        self.on_lines: Callable[[list[bytes]], None] = lambda lines: None
+        self._stream: CancellableStream[bytes] | None = None
+        self._closed = threading.Event()
+        threading.Thread(target=self._follow, args=(client, container, since), name="log", daemon=True).start()
+
+    def close(self) -> None:
+        """End the thread, without waiting for it."""
+        from docker.errors import DockerException
+
+        self._closed.set()
+        if self._stream is not None:
+            with suppress(DockerException, OSError, AttributeError):  # the stream has ended already
+                self._stream.close()
+
+    def _follow(self, client: DockerClient, container: str, since: float) -> None:
+        """Read one stream for each start of the container, since a stream ends when the container does."""
+        from docker.errors import DockerException
+
+        followed_start = 0.0
+        # If the engine fails, the next observation of the node reports it.
+        with closing(client), suppress(DockerException, OSError):
+            while not self._closed.is_set():
+                started = datetime.fromisoformat(client.api.inspect_container(container)["State"]["StartedAt"])
+                if started.timestamp() > followed_start:
+                    followed_start = started.timestamp()
+                    self._stream = client.api.logs(
+                        container, stream=True, follow=True, since=max(since, followed_start)
+                    )
+                    self._read(self._stream)
+                self._closed.wait(_POLL_S)
+
+    def _read(self, stream: CancellableStream[bytes]) -> None:
+        incomplete = b""
+        for chunk in stream:
+            if self._closed.is_set():
+                return
+            self.printed_bytes += len(chunk)
+            *lines, incomplete = (incomplete[:MAX_LINE_BYTES] + chunk).split(b"\n")
+            self.on_lines(lines)
 
 
 class UnmodifiedImageEnvironment(EngineEnvironment):
@@ -214,7 +266,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return next(iter(await self._read_last_lines(node, self._log_containers(node), 1)), None)
 
     async def _read_last_lines(self, node: Node, containers: Sequence[str], count: int) -> Sequence[str]:
-        read = partial(container_logs.last_log_lines, names=containers, count=count)
+        read = partial(container_control.last_log_lines, names=containers, count=count)
         return await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
 
     async def sample_process(self, node: Node) -> ProcessSample:
@@ -224,7 +276,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
     async def _count_printed_bytes(self, node: Node) -> int:
         """Read the whole log, because the streams lag behind and may miss a short life of a container."""
-        count = partial(container_logs.count_log_bytes, names=self._log_containers(node), since=self._logs_since)
+        count = partial(container_control.count_log_bytes, names=self._log_containers(node), since=self._logs_since)
         return await self._engine.call(f"read the log of {node}", count, ENGINE_DEADLINE_S)
 
     def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
@@ -247,7 +299,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         if name == _LOG_FILE:
             names, patterns = self._log_containers(node), self._system.fatal_log_patterns
             save = partial(
-                container_logs.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
+                container_control.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
             )
             await self._engine.call(f"read the log of {node}", save, ENGINE_DEADLINE_S)
         else:

@@ -11,10 +11,9 @@ from msgspec.structs import replace
 from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import Environment, Grudge, Node, NodeObservation, Pair
 from splitbrain.harness.environments.run_digest import Digest
-from splitbrain.harness.environments.sim.loop import Loop
+from splitbrain.harness.environments.sim.loop import Loop, SimRuntime
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.recording import Recording
-from splitbrain.harness.environments.sim.runtime import SimRuntime
 from splitbrain.harness.errors import EnvironmentFailure
 
 

@@ -1,12 +1,20 @@
-"""The `sim` environment for the built-in Raft, whose nodes are objects in this process."""
+"""The `sim` environment for the built-in Raft, whose nodes are objects in this process.
+
+The harness's own connections to the nodes bypass the simulated network.
+
+A recorded schedule reproduces its run only if observing the run does not change it. So an admin request arrives
+instantly, and neither the request nor its reply consumes random numbers.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import Random
+
+import msgspec
 
 from splitbrain.harness.agent.measurement_types import DiskCounts, ProcessExit, Slowdown
 from splitbrain.harness.environments.base import (
@@ -15,17 +23,16 @@ from splitbrain.harness.environments.base import (
     ClockSetting,
     ConnectFailed,
     Connection,
+    Connections,
     DiskSetting,
     Node,
     NodeObservation,
 )
 from splitbrain.harness.environments.membership_changes import Members, next_member_name
 from splitbrain.harness.environments.policy import IN_PROCESS
-from splitbrain.harness.environments.sim.admin_connections import AdminConnections
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
-from splitbrain.harness.environments.sim.loop import Loop, SimFuture, Timeout
+from splitbrain.harness.environments.sim.loop import Loop, SimFuture, SimRuntime, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
-from splitbrain.harness.environments.sim.node_trace_file import SimTraceFile
 from splitbrain.harness.environments.sim.raft_server import TICK_NS, ReplyCallback, SimServer
 from splitbrain.harness.environments.sim.raft_tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
 from splitbrain.harness.environments.sim.recorded_server import RecordedServer, note_drop
@@ -38,6 +45,49 @@ from splitbrain.raft_impl.node import NodeConfig
 from splitbrain.raft_impl.trace import TraceRecord
 
 _NS_PER_MS = 1_000_000
+
+_BATCH_SIZE = 256
+
+
+class AdminConnections(SimRuntime, Connections):
+    """Connections for status requests and administrative commands."""
+
+    def __init__(self, loop: Loop, network: SimNetwork, servers: Mapping[Node, SimServer]) -> None:
+        super().__init__(loop)
+        self.nodes = tuple(servers)
+        self._network = network
+        self._servers = servers
+
+    async def connect(self, node: Node, timeout_s: float) -> Connection:
+        if not self._servers[node].is_running:
+            raise ConnectFailed(f"{node}: connection refused")
+        return _AdminConnection(self._loop, self._network, self._servers[node])
+
+
+class _AdminConnection:
+    """A direct connection to a node. A call to a node that is down, paused or cut off fails without waiting."""
+
+    def __init__(self, loop: Loop, network: SimNetwork, server: SimServer) -> None:
+        self._loop = loop
+        self._network = network
+        self._server = server
+
+    async def call(self, frame: bytes, timeout_s: float) -> bytes:
+        """Pass a request directly to the server, without network delay, and return the reply. Raises `CallFailed`."""
+        server, outcome = self._server, SimFuture()
+        if not server.is_running or server.paused or self._network.is_cut_from_clients(server.name):
+            raise CallFailed(f"{server.name}: no answer")
+        server.handle(frame, outcome.offer)
+        if not outcome.done():
+            self._loop.after(int(timeout_s * 1e9), outcome.offer, None)
+        reply = await outcome
+        if reply is None:
+            raise CallFailed(f"{server.name}: no answer")
+        assert isinstance(reply, bytes)
+        return reply
+
+    def close(self) -> None:
+        """Do nothing: nothing was opened."""
 
 
 class SimEnvironment(SimulatedEnvironment):
@@ -269,3 +319,41 @@ class SimConnection:
 
     def close(self) -> None:
         self._closed = True
+
+
+class SimTraceFile:
+    """Writes a node's records in batches, which takes a third less time than one by one."""
+
+    def __init__(self, path: Path, digest: Callable[[bytes], None]) -> None:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        self._path = path
+        self._file = path.open("wb")
+        self._digest = digest
+        self._encode_lines = msgspec.json.Encoder().encode_lines
+        self._records: list[TraceRecord] = []
+
+    def add(self, record: TraceRecord) -> None:
+        """Add a record. Raises EnvironmentFailure if the file cannot be written."""
+        self._records.append(record)
+        if len(self._records) >= _BATCH_SIZE:
+            self.flush()
+
+    def flush(self) -> None:
+        """Write all records added so far."""
+        if not self._records:
+            return  # the file may be closed already
+        lines = self._encode_lines(self._records)
+        self._records.clear()
+        self._digest(lines)
+        try:
+            self._file.write(lines)
+            self._file.flush()
+        except OSError as error:
+            raise EnvironmentFailure(f"{self._path} cannot be written: {error.strerror}") from error
+
+    def close(self) -> None:
+        """Write what is left, and close the file."""
+        try:
+            self.flush()
+        finally:
+            self._file.close()

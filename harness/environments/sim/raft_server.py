@@ -6,7 +6,8 @@ part of the harness that imports raft_impl.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
 
@@ -16,7 +17,6 @@ from splitbrain.harness.environments.membership_changes import member_node
 from splitbrain.harness.environments.sim.disk import PowerFailedError, SimDisk
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
-from splitbrain.harness.environments.sim.packet_redelivery import Packet, ReplayBuffer
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.raft_impl.clock import NodeClock, Ticker
 from splitbrain.raft_impl.codec import FrameError, decode_incoming, decode_message, encode
@@ -36,6 +36,15 @@ _LONG_TURN_PROBABILITY = 1 / 2000
 ReplyCallback = Callable[[bytes | None], None]
 """Takes the reply to one client request; None if the connection was lost."""
 Task = Callable[[], None]
+
+_MAX_AGES_NS = (2_000_000_000, 20_000_000_000)
+_PERIOD_NS = 1_000_000_000
+_MAX_STORED_PACKETS = 10_000
+_MAX_REPLAYED_PACKETS = 60
+_MAX_RECENT_UPDATES = 8
+
+Packet = tuple[str | None, bytes]
+"""The member that sent it, None for a client, and the frame."""
 
 
 class SimServer:
@@ -424,3 +433,43 @@ def _shuffle_by_connection(waiting: Sequence[tuple[str, Task]], random: Random) 
     order = list(queues)
     random.shuffle(order)
     return [task for source in order for task in queues[source]]
+
+
+class ReplayBuffer:
+    """Stores the first packet of each sender and kind in every second, so that heartbeats do not displace votes.
+
+    The latest client updates are stored too: sessions reject older updates, but must remember the results of these.
+    """
+
+    def __init__(self, loop: Loop, random: Random) -> None:
+        self._loop = loop
+        self._random = random
+        self._packets: dict[tuple[int, str | None, Hashable], bytes] = {}
+        self._updates: deque[Packet] = deque(maxlen=_MAX_RECENT_UPDATES)
+
+    def add(self, sender: str | None, kind: Hashable, frame: bytes) -> None:
+        """Store the packet if it is the first of its sender and kind in this second, or comes from a client (None)."""
+        self._packets.setdefault((self._loop.now_ns // _PERIOD_NS, sender, kind), frame)
+        if sender is None:
+            self._updates.append((sender, frame))
+        if len(self._packets) > _MAX_STORED_PACKETS:
+            del self._packets[next(iter(self._packets))]
+
+    def clear(self) -> None:
+        self._packets.clear()
+        self._updates.clear()
+
+    def sample(self, within_ns: int) -> list[tuple[int, Packet]]:
+        """Return random recent packets, with equal weight for each kind, each with a random delay up to `within_ns`.
+
+        The latest client updates are always included.
+        """
+        random = self._random
+        first_period = (self._loop.now_ns - random.choice(_MAX_AGES_NS)) // _PERIOD_NS
+        by_kind: dict[Hashable, list[Packet]] = {}
+        for (period, sender, kind), frame in self._packets.items():
+            if period >= first_period:
+                by_kind.setdefault(kind, []).append((sender, frame))
+        kinds = random.choices(list(by_kind.values()), k=_MAX_REPLAYED_PACKETS) if by_kind else []
+        packets = [*map(random.choice, kinds), *self._updates]
+        return [(1 + int(random.random() * within_ns), packet) for packet in packets]

@@ -17,8 +17,7 @@ from splitbrain.harness.environments.sim.loop import SimFuture
 from splitbrain.harness.environments.sim_programs import adapter_main
 from splitbrain.harness.environments.sim_programs.adapter_main import ENVIRONMENT, SYSTEM, AdapterSide
 from splitbrain.harness.environments.sim_programs.disk import HostDisk
-from splitbrain.harness.environments.sim_programs.fork_server_imports import find_installed_imports
-from splitbrain.harness.environments.sim_programs.launch import Launch
+from splitbrain.harness.environments.sim_programs.launch import Launch, find_installed_imports
 from splitbrain.harness.environments.sim_programs.python_command import PythonCommand
 from splitbrain.harness.environments.sim_programs.simulated_host import Host
 from splitbrain.harness.environments.sim_programs.simulated_process import Program

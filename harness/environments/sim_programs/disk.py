@@ -1,21 +1,43 @@
-"""The disk of a simulated host: how long syncs take, its faults, and their evidence."""
+"""The disk of a simulated host: how long syncs take, its faults, and their evidence.
+
+A real directory is mirrored in the disk layer's model of a volatile disk, which knows what a power failure may lose.
+
+The harness hears of each change of a name just before it happens, so the directory differs from the model by at most
+one such change. Writes are found by comparing contents, whenever their durability is about to matter.
+"""
 
 from __future__ import annotations
 
 import errno
+import os
 import shutil
-from collections.abc import Callable, Collection, Mapping
+import stat
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
+from splitbrain.harness.agent.disk_layer import power_loss
+from splitbrain.harness.agent.disk_layer.backing_store import BackingStore, find_extents
+from splitbrain.harness.agent.disk_layer.import_export import export_disk
+from splitbrain.harness.agent.disk_layer.inodes import Attributes, Directory, Inode
+from splitbrain.harness.agent.disk_layer.volatile_disk import VolatileDisk
+from splitbrain.harness.agent.disk_layer.volatile_file import PAGE_SIZE, File
 from splitbrain.harness.agent.measurement_types import DiskCounts, DiskLayerState
 from splitbrain.harness.environments.fault_settings import DiskSetting
 from splitbrain.harness.environments.sim.loop import Loop
-from splitbrain.harness.environments.sim_programs.disk_mirror import DiskMirror, FileId, identify
 
 _SYNC_NS, _SYNC_JITTER_NS = 200_000, 400_000
 _WRITE_BACK_PERIOD_NS: Final = 1_000_000_000
+
+FileId = tuple[int, int, int]
+"""The device, the inode number and the type of a real file."""
+
+_Entry = tuple[Inode, bytes]
+"""A directory of the model, and a name in it."""
+
+_CHUNK_BYTES: Final = 64 * PAGE_SIZE
 
 
 class _Sync(NamedTuple):
@@ -138,3 +160,222 @@ class HostDisk:
             return self._counts, self._state
         self.mirror.update()
         return self._counts._replace(held=self._counts.held + self.mirror.change_count), self._state
+
+
+def identify(path: str | Path) -> FileId | None:
+    """Return the identity of the file at a path, or None if there is none."""
+    try:
+        return _get_id(os.stat(path))
+    except OSError:
+        return None
+
+
+def _get_id(status: os.stat_result) -> FileId:
+    return status.st_dev, status.st_ino, stat.S_IFMT(status.st_mode)
+
+
+def _get_attributes(status: os.stat_result) -> Attributes:
+    return Attributes(status.st_mode, status.st_uid, status.st_gid)
+
+
+class DiskMirror:
+    """The model of `directory`, whose present content is durable. The model keeps its own copy in `storage`.
+
+    `list_open_flags` returns the flags of each descriptor that the node's processes have for a file.
+    """
+
+    def __init__(
+        self, directory: Path, storage: Path, clock: Callable[[], float], list_open_flags: Callable[[FileId], list[int]]
+    ) -> None:
+        self.change_count = 0
+        self._directory, self._storage = directory, storage
+        self._list_open_flags = list_open_flags
+        storage.mkdir()
+        store = BackingStore(os.open(storage, os.O_RDONLY | os.O_DIRECTORY))
+        self._disk = VolatileDisk(store, _get_attributes(directory.stat()), clock=clock)
+        self._inodes: dict[FileId, Inode] = {}
+        self._entries: dict[_Entry, Inode] = {}
+        self._paths: dict[Inode, bytes] = {}
+        self._synchronous: dict[Inode, None] = {}
+        """The files that are open with O_SYNC. All writes to them count as synced, through whichever descriptor."""
+        self._names_may_differ, self._is_creating = True, False
+        self._pending_synchronous_path: str | None = None
+        self.sync_all()
+        self.change_count = 0
+
+    def knows(self, file_id: FileId | None) -> bool:
+        self._catch_up()
+        return file_id in self._inodes
+
+    # -- what programs are about to do
+
+    def before_open(self, path: str, flags: int) -> None:
+        if flags & (os.O_CREAT | os.O_TRUNC | os.O_DSYNC):
+            self._catch_up()
+            if flags & os.O_TRUNC and not flags & os.O_EXCL:
+                self.before_truncation(path, 0)
+            self._names_may_differ = self._is_creating = bool(flags & os.O_CREAT) and not os.path.lexists(path)
+            if flags & os.O_DSYNC:  # O_SYNC includes this bit
+                self.before_synchronous_write(path)
+
+    def before_synchronous_write(self, path: str) -> None:
+        if not self._is_creating:
+            self._catch_up()
+        self._pending_synchronous_path = os.path.realpath(path)
+
+    def before_name_change(self) -> None:
+        self._catch_up()
+        self._names_may_differ = True
+
+    def before_truncation(self, path: str, size: int) -> None:
+        self._catch_up()
+        if isinstance(file := self._find(identify(path)), File) and os.access(path, os.W_OK) and size < 1 << 44:
+            self._update_content(file)
+            if size != file.size or not size:
+                self._disk.resize(file, size)
+                self.change_count += 1
+
+    # -- durability
+
+    def sync(self, file_id: FileId) -> None:
+        self._catch_up()
+        if (inode := self._find(file_id)) is not None:
+            self._update_content(inode)
+            self._disk.sync(inode)
+
+    def sync_all(self) -> None:
+        self.update()
+        self._disk.sync_all()
+
+    def update(self) -> None:
+        """Bring the whole model up to date."""
+        self._catch_up()
+        for inode in self._paths:
+            self._update_content(inode)
+
+    def write_back_expired(self) -> None:
+        self.update()
+        self._disk.write_back_expired()
+
+    def lose_power(self, torn: bool, posix: bool, random: Random, spared: Collection[str]) -> power_loss.Losses:
+        """Replace the directory by what survives, and return what was lost. The mirror cannot be used afterwards."""
+        self.update()
+        for path, inode in self._disk.root.walk():
+            if isinstance(inode, File) and os.fsdecode(path) in spared:
+                self._disk.clear_log(inode)
+        losses = power_loss.lose_power(self._disk, torn=torn, posix=posix, random=random)
+        export_disk(self._disk)
+        os.close(self._disk.store.covered)
+        shutil.rmtree(self._directory, ignore_errors=True)
+        self._storage.rename(self._directory)
+        return losses
+
+    def close(self) -> None:
+        self._disk.store.destroy()
+        os.close(self._disk.store.covered)
+        self._storage.rmdir()
+
+    # -- finding changes
+
+    def _find(self, file_id: FileId | None) -> Inode | None:
+        return None if file_id is None else self._inodes.get(file_id)
+
+    def _catch_up(self) -> None:
+        """Apply the last change of a name, and the writes that have become more durable without a sync."""
+        if self._names_may_differ:
+            self._update_names()
+        if (path := self._pending_synchronous_path) and (inode := self._find(identify(path))):
+            self._synchronous[inode] = None
+        self._names_may_differ = self._is_creating = False
+        self._pending_synchronous_path = None
+        for file_id, file in self._inodes.items():
+            if not isinstance(file, File):
+                continue
+            if file in self._synchronous:
+                self._update_content(file)
+                if file.batches:  # even if nothing differs: a write may have repeated the bytes that were there
+                    self._disk.sync(file)
+                if not self._list_open_flags(file_id):
+                    del self._synchronous[file]
+            if file.emptied_by is not None and not self._list_open_flags(file_id):
+                self._update_content(file)
+                self._disk.close(file)
+
+    def _update_names(self) -> None:
+        known, old_entries = self._inodes, self._entries
+        self._inodes, self._entries, self._paths = {}, {}, {}
+        if (root_id := identify(self._directory)) is not None:
+            self._inodes[root_id] = self._disk.root
+            self._scan(self._disk.root, bytes(self._directory), known)
+        removed = {entry: inode for entry, inode in old_entries.items() if self._entries.get(entry) is not inode}
+        added = {entry: inode for entry, inode in self._entries.items() if old_entries.get(entry) is not inode}
+        self.change_count += bool(removed or added)
+        while added:
+            self._add_entry(next(iter(added)), added, removed)
+        for directory, name in reversed(removed):
+            self._disk.unlink(_as_directory(directory), name)
+
+    def _scan(self, directory: Inode, path: bytes, known: dict[FileId, Inode]) -> None:
+        for name in sorted(os.listdir(path)):
+            status = os.lstat(child := os.path.join(path, name))
+            if (inode := self._inodes.get(file_id := _get_id(status)) or known.get(file_id)) is None:
+                target = os.readlink(child) if stat.S_ISLNK(status.st_mode) else b""
+                inode = self._disk.create_inode(_get_attributes(status), target=target)
+                if not self._is_creating and any(flags & os.O_DSYNC for flags in self._list_open_flags(file_id)):
+                    self._synchronous[inode] = None  # it was opened before the mirror began, or elsewhere
+            inode.attributes = _get_attributes(status)
+            self._inodes[file_id] = self._entries[directory, name] = inode
+            self._paths[inode] = child
+            if isinstance(inode, Directory):
+                self._scan(inode, child, known)
+
+    def _add_entry(self, entry: _Entry, added: dict[_Entry, Inode], removed: dict[_Entry, Inode]) -> None:
+        """Apply the rename, link or creation that has added a name, and drop the differences that it explains."""
+        inode, directory, name = added.pop(entry), _as_directory(entry[0]), entry[1]
+        replaced = removed.pop(entry, None)
+        if (source := next((other for other, moved in removed.items() if moved is inode), None)) is not None:
+            del removed[source]
+            is_exchange = replaced is not None and added.pop(source, None) is replaced
+            self._update_content(inode)
+            self._disk.rename(_as_directory(source[0]), source[1], directory, name, exchange=is_exchange)
+            return
+        if replaced is not None:
+            self._disk.unlink(directory, name)
+        is_moved_in = not inode.name_count and not self._is_creating
+        self._disk.link(directory, name, inode)
+        if is_moved_in and isinstance(inode, File):  # it may have been synced where it was
+            self._update_content(inode)
+            self._disk.write_back(inode)
+
+    def _update_content(self, file: Inode) -> None:
+        """Write to the model whatever differs in the real file."""
+        if not isinstance(file, File):
+            return
+        with suppress(PermissionError), open(self._paths[file], "rb", buffering=0) as real:
+            size = os.fstat(real.fileno()).st_size
+            if size < file.size:
+                self._disk.resize(file, size)
+            for start, end in sorted({*find_extents(real.fileno(), 0, size), *file.list_extents(0, file.size)}):
+                for offset in range(start, end, _CHUNK_BYTES):
+                    new = os.pread(real.fileno(), min(_CHUNK_BYTES, end - offset), offset)
+                    for position, data in _find_differences(file.read(offset, len(new)), new):
+                        self._disk.write(file, offset + position, data)
+                        self.change_count += 1
+            if size > file.size:
+                self._disk.resize(file, size)
+
+
+def _as_directory(inode: Inode) -> Directory:
+    assert isinstance(inode, Directory)
+    return inode
+
+
+def _find_differences(old: bytes, new: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the overwritten pages and the appended bytes, with their offsets."""
+    if not new.startswith(old):
+        for start in range(0, len(old), PAGE_SIZE):
+            end = min(start + PAGE_SIZE, len(old))
+            if old[start:end] != new[start:end]:
+                yield start, new[start:end]
+    if len(new) > len(old):
+        yield len(old), new[len(old) :]

@@ -8,7 +8,7 @@ import shutil
 import sys
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from contextlib import ExitStack
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Final, TypeVar, TypeVarTuple
 
@@ -37,10 +37,8 @@ from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.environments.sim_programs import platform_support
 from splitbrain.harness.environments.sim_programs.adapter_main import AdapterSettings, AdapterSide
 from splitbrain.harness.environments.sim_programs.adapter_process import AdapterProcess
-from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, build_refusal
-from splitbrain.harness.environments.sim_programs.file_access_audit import OpenedFiles
+from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, OpenedFiles, build_refusal
 from splitbrain.harness.environments.sim_programs.launch import Launcher, format_directory
-from splitbrain.harness.environments.sim_programs.library_versions import find_library_versions
 from splitbrain.harness.environments.sim_programs.node import ProgramNode
 from splitbrain.harness.environments.sim_programs.recorder import Recorder
 from splitbrain.harness.environments.sim_programs.simulated_host import Host, Simulation
@@ -62,6 +60,8 @@ _SCRATCH_PREFIX, _MEMORY_DIRECTORY = "splitbrain-sim-", "/dev/shm"
 _TRAFFIC_SAMPLE_S: Final = 0.25
 _SHUTDOWN_TIMEOUT_S, _SHUTDOWN_POLL_S = 30.0, 0.01
 _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
+
+_PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
 
 
 class ProgramEnvironment(SimulatedEnvironment):
@@ -194,7 +194,7 @@ class ProgramEnvironment(SimulatedEnvironment):
                 self.say(f"{name}: its logs could not be saved: {error}")
 
     def list_versions(self) -> Mapping[str, str]:
-        return {"python": ", ".join(self._python_versions), **find_library_versions(self._opened_files.paths)}
+        return {"python": ", ".join(self._python_versions), **_find_library_versions(self._opened_files.paths)}
 
     def find_outside_state(self) -> str | None:
         return self._opened_files.find_outside_state(node.host.directory for node in self._nodes.values())
@@ -340,3 +340,21 @@ class ProgramEnvironment(SimulatedEnvironment):
         for pattern in self._log_patterns:
             if re.search(pattern, line.text):
                 self._notify_log(host, pattern, line.text)
+
+
+def _find_library_versions(paths: Iterable[str]) -> dict[str, str]:
+    """Return the versions of the installed distributions that these files belong to, by name."""
+    packages = {match.groups() for path in paths if (match := re.match(_PACKAGE, path))}
+    versions = [_map_distributions(directory, os.stat(directory).st_mtime_ns).get(name) for directory, name in packages]
+    return dict(sorted(filter(None, versions)))
+
+
+@lru_cache(maxsize=8)
+def _map_distributions(directory: str, modified_ns: int) -> Mapping[str, tuple[str, str]]:
+    """Return the name and version of the distribution that provides each top-level module of a directory."""
+    distributions = {}
+    for record in sorted(Path(directory).glob("*.dist-info/RECORD")):
+        name, _, version = record.parent.name.removesuffix(".dist-info").partition("-")
+        for module in set(re.findall(r"(?m)^(\w+)(?:/|\.py,|\.[\w.-]*so,)", record.read_text(errors="replace"))):
+            distributions[module] = name.lower().replace("_", "-"), version
+    return distributions

@@ -15,8 +15,7 @@ from splitbrain.harness.agent.measurement_types import NO_ROLE, ProcessExit, Slo
 from splitbrain.harness.agent.node_process import decode_exit_status
 from splitbrain.harness.environments.adapter_start_commands import Commands
 from splitbrain.harness.environments.base import DiskSetting, NodeObservation, OutputRange
-from splitbrain.harness.environments.command_errors import describe_failure, describe_status
-from splitbrain.harness.environments.node_location import NodeLocation
+from splitbrain.harness.environments.node_location import NodeLocation, describe_failure, describe_status
 from splitbrain.harness.environments.sim.loop import SimFuture
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, build_refusal
 from splitbrain.harness.environments.sim_programs.launch import Launch

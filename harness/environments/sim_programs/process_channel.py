@@ -1,4 +1,4 @@
-"""Wait for the reply of a simulated process, and answer its system calls meanwhile."""
+"""Wait for the reply of a simulated process, answer its system calls meanwhile, and notice if it is stuck."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ import select
 import socket
 import struct
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from splitbrain.harness.agent.clock_layer.process_memory import write_memory
+from splitbrain.harness.agent.clock_layer.tracee import write_memory
 from splitbrain.harness.agent.launcher.seccomp_notifications import Listener, Notification
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, Stack, parse_traceback
-from splitbrain.harness.environments.sim_programs.process_watchdog import CHECK_PERIOD_S, Watchdog
 from splitbrain.harness.environments.sim_programs.system_calls import CallHandler
 from splitbrain.harness.environments.sim_programs.virtual_kernel import protocol
 
@@ -25,6 +26,15 @@ _MAX_TRACEBACK_BYTES: Final = 1 << 16
 
 SUSPENDED: Final = object()
 """What `Channel.receive` returns if the answer to a system call is deferred. Call it again after the answer."""
+
+BUSY_LIMIT_S: Final = 5.0
+"""The CPU time after which a step counts as a busy loop. Wall time would prove nothing on a loaded machine."""
+
+_WEIGHT_WHILE_CALLING: Final = 0.25
+"""A process that keeps making system calls gets more time, since it is probably importing modules."""
+
+CHECK_PERIOD_S: Final = 0.5
+_TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 
 
 class SharedFiles(NamedTuple):
@@ -120,3 +130,42 @@ class Channel:
         self._connection.close()
         for descriptor in self._files or ():
             os.close(descriptor)
+
+
+class Watchdog:
+    """Watches one step. A process that `is_real` may compute and sleep until the timeout."""
+
+    def __init__(self, timeout_s: float, is_real: bool) -> None:
+        self._timeout_s, self._is_real = timeout_s, is_real
+        self._began_s = self._checked_s = time.monotonic()
+        self._previous: tuple[int, float] | None = None
+        self._used_s = 0.0
+        self._quiet_checks = 0
+
+    def check(self, find_pid: Callable[[], int], is_quiet: bool) -> None:
+        """Raise `EscapeError` if the process is stuck. `is_quiet` means that it has made no call for a period."""
+        if (now_s := time.monotonic()) - self._checked_s < CHECK_PERIOD_S and not is_quiet:
+            return
+        self._checked_s = now_s
+        if now_s - self._began_s > self._timeout_s:
+            raise EscapeError(f"it did not finish within {self._timeout_s:g} s of real time")
+        if self._is_real:
+            return
+        state, cpu_s = read_process_state(pid := find_pid())
+        used_s = cpu_s - self._previous[1] if self._previous and self._previous[0] == pid else None
+        self._previous = pid, cpu_s
+        self._used_s += (used_s or 0) * (1 if is_quiet else _WEIGHT_WHILE_CALLING)
+        self._quiet_checks = self._quiet_checks + 1 if is_quiet and state == "S" and used_s == 0 else 0
+        if self._used_s > BUSY_LIMIT_S:
+            raise EscapeError(f"a thread has computed for {BUSY_LIMIT_S:g} s without waiting for anything")
+        if self._quiet_checks >= 2:
+            raise EscapeError("a thread waits in C code, where the simulator cannot wake it")
+
+
+def read_process_state(pid: int) -> tuple[str, float]:
+    """Return a process's state letter, and its CPU time with that of the children that it has reaped."""
+    try:
+        state, *fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2].split()
+    except OSError:
+        return "X", 0.0
+    return state.decode(), sum(map(int, fields[10:14])) / _TICKS_PER_S

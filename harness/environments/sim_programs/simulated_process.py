@@ -10,8 +10,7 @@ from typing import Any, Final
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim.recording import CLIENTS
-from splitbrain.harness.environments.sim_programs.disk import HostDisk
-from splitbrain.harness.environments.sim_programs.disk_mirror import DiskMirror, identify
+from splitbrain.harness.environments.sim_programs.disk import DiskMirror, HostDisk, identify
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError, build_refusal
 from splitbrain.harness.environments.sim_programs.launch import Launch
 from splitbrain.harness.environments.sim_programs.process_channel import SUSPENDED

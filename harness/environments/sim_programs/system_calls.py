@@ -13,16 +13,16 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final, Protocol
 
-from splitbrain.harness.agent.clock_layer.process_memory import read_memory, write_memory
-from splitbrain.harness.agent.launcher.seccomp_filter import (
+from splitbrain.harness.agent.clock_layer.tracee import read_memory, write_memory
+from splitbrain.harness.agent.launcher.seccomp_notifications import (
     Abi,
     Action,
+    Notification,
     Rule,
     SystemCall,
     argument_equals,
     compile_filter,
 )
-from splitbrain.harness.agent.launcher.seccomp_notifications import Notification
 from splitbrain.harness.environments.sim_programs.escape_errors import EscapeError
 from splitbrain.harness.environments.sim_programs.virtual_kernel.protocol import FIRST_VIRTUAL_FD
 

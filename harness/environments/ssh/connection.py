@@ -2,7 +2,7 @@
 
 It also translates paramiko's exceptions: network problems are retried, but a rejected key or a wrong host key is not.
 
-See `identities_and_host_keys` for keys, and `install_and_clean` for what is installed on a machine.
+See `resolve_endpoint` for keys, and `install_and_clean` for what is installed on a machine.
 """
 
 from __future__ import annotations
@@ -23,8 +23,7 @@ import msgspec
 
 from splitbrain.harness.environments.asyncio_helpers import run_in_thread
 from splitbrain.harness.environments.ssh.hosts_option import SshHost
-from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess, new_client
-from splitbrain.harness.environments.ssh.resolve_endpoint import resolve_endpoint
+from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess, new_client, resolve_endpoint
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:

@@ -26,8 +26,7 @@ from splitbrain.harness.environments.node_location import NodeLocation
 from splitbrain.harness.environments.ssh import install_and_clean
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts_option import SshHost, validate_host
-from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
-from splitbrain.harness.environments.ssh.resolve_endpoint import resolve_node_address
+from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess, resolve_node_address
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 from splitbrain.harness.systems.base import System
 

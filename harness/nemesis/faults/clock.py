@@ -8,13 +8,11 @@ from random import Random
 
 from splitbrain.harness.agent.measurement_types import ClockShift
 from splitbrain.harness.environments.base import Capability, ClockSetting, FaultActions, Node
-from splitbrain.harness.nemesis.cluster_view import ClusterView
-from splitbrain.harness.nemesis.evidence import build_node_evidence
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.parameter_units import factor, time_ms
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations, build_node_evidence
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 _MS_NS = 1_000_000

@@ -12,11 +12,10 @@ from random import Random
 
 from splitbrain.harness.environments.base import Capability, Environment, FaultActions, Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.nemesis.cluster_view import ClusterView
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 _ABANDONED_STOP_S = 10.0
 """How long `stop` is retried after Ctrl-C or an error, when the user is waiting for the run to end."""

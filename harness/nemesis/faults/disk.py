@@ -10,13 +10,11 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurement_types import DiskCounts, DiskLayerState
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node
-from splitbrain.harness.nemesis.cluster_view import ClusterView
-from splitbrain.harness.nemesis.evidence import build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
 from splitbrain.harness.nemesis.parameter_units import time_ms
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations, build_node_evidence, nonzero_counts
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 _KINDS: Mapping[str, DiskSetting] = {

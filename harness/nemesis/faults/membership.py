@@ -12,12 +12,10 @@ from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.environments.membership_changes import member_node
-from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
-from splitbrain.harness.nemesis.evidence import nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
-from splitbrain.harness.nemesis.targets import choose_nodes
+from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations, nonzero_counts
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 
 

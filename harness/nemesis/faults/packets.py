@@ -12,13 +12,17 @@ import msgspec
 from splitbrain.harness.agent.measurement_types import QueueCounts
 from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
-from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
-from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters, nonzero_counts
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history_operations import Evidence, with_unproved_nodes
 from splitbrain.harness.nemesis.parameter_units import rate_kbit, share, time_ms
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, choose_nodes
+from splitbrain.harness.nemesis.resolved_fault_base import (
+    Injection,
+    Observations,
+    describe_missing_filters,
+    describe_remaining_filters,
+    nonzero_counts,
+)
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 
 _KINDS: Mapping[str, Traffic] = {
     "delay": Traffic(delay_ms=50.0, jitter_ms=10.0),

@@ -1,4 +1,4 @@
-"""Partitions: nodes drop the packets of certain peers, as a grudge says."""
+"""Partitions: nodes drop the packets of certain peers, as a grudge says, or those of the clients."""
 
 from __future__ import annotations
 
@@ -9,13 +9,26 @@ from itertools import permutations
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
-from splitbrain.harness.nemesis.cluster_view import ClusterDownError, ClusterView, NoTargetError
-from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters, nonzero_counts
-from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.nemesis.fault import Fault, NodeFault
 from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
-from splitbrain.harness.nemesis.targets import DEAF_LEADER, LEADER, SOURCE
+from splitbrain.harness.nemesis.resolved_fault_base import (
+    Injection,
+    Observations,
+    describe_missing_filters,
+    describe_remaining_filters,
+    nonzero_counts,
+)
+from splitbrain.harness.nemesis.targets import (
+    DEAF_LEADER,
+    LEADER,
+    SOURCE,
+    TARGET_WEIGHTS,
+    ClusterDownError,
+    ClusterView,
+    NoTargetError,
+    choose_nodes,
+)
 
 
 class Partition(Injection, frozen=True):
@@ -158,3 +171,39 @@ def _find_grudge_that_cuts(links: Set[Pair], random_grudge: Callable[[], Grudge]
     """Return a random grudge that cuts one of these links, or None if none was found."""
     grudges = (random_grudge() for _ in range(_MAX_ATTEMPTS if links else 0))
     return next((grudge for grudge in grudges if Partition.from_grudge(grudge).cut_links & links), None)
+
+
+class ClientPartition(Injection, frozen=True):
+    def describe(self) -> str:
+        return f"clients from {', '.join(self.nodes)}"
+
+    async def apply(self, environment: FaultActions) -> None:
+        await environment.cut_clients(self.nodes)
+
+    async def undo(self, environment: FaultActions) -> None:
+        await environment.cut_clients(())
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        """One dropped client packet on any node is enough, since some of the nodes may have no clients."""
+        dropped = observed.caught(self.nodes, PacketFilter.CUT_CLIENTS)
+        return {"packets_dropped": dropped} if dropped and self.lost(observed) is None else None
+
+    def lost(self, observed: Observations) -> str | None:
+        return describe_missing_filters(self.nodes, observed.now, PacketFilter.CUT_CLIENTS)
+
+    def remains(self, observed: Observations) -> str | None:
+        return describe_remaining_filters(observed.now, PacketFilter.CUT_CLIENTS)
+
+
+class ClientsFault(NodeFault, frozen=True, kw_only=True):
+    name = "clients"
+    about = "drops all packets to the node except those from its peers"
+    requires = "iptables and NET_ADMIN, or a private namespace"
+    proof = "dropped client packets"
+    capability = Capability.CLIENTS
+    choices = {"target": TARGET_WEIGHTS}
+    injection = ClientPartition
+    silences_nodes = True
+
+    def resolve(self, view: ClusterView, random: Random) -> ClientPartition:
+        return ClientPartition(choose_nodes(self.target, view, random))

@@ -16,13 +16,17 @@ import msgspec
 
 from splitbrain.harness.agent.measurement_types import DiskCounts
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node, PacketFilter
-from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
-from splitbrain.harness.nemesis.evidence import describe_missing_filters, describe_remaining_filters
 from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.nemesis.faults.kill import Paused
 from splitbrain.harness.nemesis.faults.packets import ReplayedPackets
-from splitbrain.harness.nemesis.faults.pause import Paused
 from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
+from splitbrain.harness.nemesis.resolved_fault_base import (
+    Injection,
+    Observations,
+    describe_missing_filters,
+    describe_remaining_filters,
+)
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
 
 
 class TriggerPolicy(msgspec.Struct, frozen=True):

@@ -7,7 +7,8 @@ there, and to keep the nodes' states of that moment.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
@@ -15,18 +16,17 @@ from msgspec.structs import replace
 
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
-from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
+from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Recording, Step
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.report.diagram.choose_program_steps import choose_steps
 from splitbrain.harness.report.diagram.fold_into_rows import Marker, build_rows
-from splitbrain.harness.report.diagram.livelock_messages import find_repetitions
 from splitbrain.harness.report.diagram.state_table import compare_states
-from splitbrain.harness.report.diagram.stored_format import MAX_TEXT_LENGTH, Diagram, Row
+from splitbrain.harness.report.diagram.stored_format import MAX_TEXT_LENGTH, Diagram, Repetition, Row
 from splitbrain.harness.run import failure_timeline
 from splitbrain.harness.run.build_and_run import run_test
-from splitbrain.harness.run.violation_records import LivenessViolation
+from splitbrain.harness.run.check_outcome import LivenessViolation
 from splitbrain.harness.store import HISTORY, RunDirectory
 from splitbrain.harness.stored_runs.saved_run import SavedResults, convert_or_none, load_results, read_events
 from splitbrain.harness.systems import SYSTEMS
@@ -35,6 +35,9 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted_files import MAX_INTEGER
 
 _REPETITION_PERIOD_NS = 3_000_000_000
+
+_MAX_GROUPS = 40
+_MAX_EXAMPLES = 3
 
 
 def build_diagram(test: Test, run: Path, digest: str | None, signature: Signature) -> Diagram:
@@ -68,7 +71,7 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
     if liveness is None:
         return diagram
     begin_ns = max(0, end_ns - _REPETITION_PERIOD_NS)
-    repetitions = find_repetitions(step for step in recording.steps if step.time_ns >= begin_ns)
+    repetitions = _find_repetitions(step for step in recording.steps if step.time_ns >= begin_ns)
     return replace(diagram, repetitions=repetitions, repetition_period_s=(begin_ns / 1e9, end_ns / 1e9))
 
 
@@ -114,3 +117,37 @@ def _mark_operations(results: SavedResults, check: str) -> Iterator[Marker]:
             if time_ns is not None:
                 row = Row(time_ns / 1e9, "operation", f"{event} of {short(call.text)}", CLIENTS)
                 yield Marker(int(time_ns), row, operation=number)
+
+
+def _find_repetitions(steps: Iterable[Step]) -> list[Repetition]:
+    """Return the messages that were sent more than once in these steps, by link and type. Heartbeats come last."""
+    groups: defaultdict[tuple[str, str, str], list[Message]] = defaultdict(list)
+    for step in steps:
+        if (message := step.message) and (step.kind == "send" or message.source == CLIENTS):
+            groups[message.source, message.destination, message.name].append(message)
+    repeated = sorted((messages for messages in groups.values() if len(messages) > 1), key=_rank)
+    return [_summarize(messages) for messages in repeated[:_MAX_GROUPS]]
+
+
+def _rank(messages: Sequence[Message]) -> tuple[bool, bool, list[str], int]:
+    """Order the groups so that a request and its reply are next to each other."""
+    first = messages[0]
+    link = first.source, first.destination
+    return first.is_heartbeat, CLIENTS in link, sorted(link), first.sent_ns
+
+
+def _summarize(messages: Sequence[Message]) -> Repetition:
+    variants = list(dict.fromkeys(message.fields for message in reversed(messages)))
+    outcomes = Counter(map(_describe_outcome, messages))
+    outcome = ", ".join(f"{count} {text}" for text, count in outcomes.most_common())
+    last = messages[-1]
+    examples = [short(fields) for fields in reversed(variants[: 1 if last.is_heartbeat else _MAX_EXAMPLES])]
+    return Repetition(last.source, last.destination, last.name, len(messages), len(variants), examples, short(outcome))
+
+
+def _describe_outcome(message: Message) -> str:
+    if message.source == CLIENTS:
+        return "answered" if message.reply else "not answered"
+    if message.deliveries or message.destination == CLIENTS:
+        return "delivered"
+    return f"dropped ({message.drops[0]})" if message.drops else "not yet received"

@@ -28,8 +28,9 @@ from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay_command_line import replay_command
-from splitbrain.harness.report.fault_evidence_text import describe_evidence
-from splitbrain.harness.report.page import failure_context, shrunk_run
+from splitbrain.harness.report.fault_evidence_text import describe_evidence, read_losses
+from splitbrain.harness.report.html_helpers import Table
+from splitbrain.harness.report.page import failure_evidence, shrunk_run
 from splitbrain.harness.report.page.chart_data_types import (
     ClockErrorPeriod,
     CounterexamplePeriod,
@@ -37,8 +38,12 @@ from splitbrain.harness.report.page.chart_data_types import (
     NodeTimeline,
     PageData,
     Period,
+    Spans,
+    TimeScale,
+    compute_series,
+    encode_columns,
+    sample_indexes,
 )
-from splitbrain.harness.report.page.check_and_fault_tables import build_tables
 from splitbrain.harness.report.page.document import PageText, render_run_page
 from splitbrain.harness.report.page.failure_evidence import (
     render_additional_violation,
@@ -49,9 +54,7 @@ from splitbrain.harness.report.page.failure_evidence import (
     render_tolerated_exits,
 )
 from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
-from splitbrain.harness.report.page.operation_columns import encode_columns, sample_indexes
-from splitbrain.harness.report.page.operation_time_arrays import Spans
-from splitbrain.harness.report.page.raft_timeline_data import read_node_timeline
+from splitbrain.harness.report.page.raft_timeline_data import build_node_timeline, read_node_timeline
 from splitbrain.harness.report.page.recheck_history import (
     CHECK_LIMIT_S,
     Example,
@@ -60,20 +63,17 @@ from splitbrain.harness.report.page.recheck_history import (
     find_counterexample,
     list_failed_checks,
 )
-from splitbrain.harness.report.page.series import compute_series
-from splitbrain.harness.report.page.status_timeline_data import build_node_timeline
-from splitbrain.harness.report.page.time_scale import TimeScale
 from splitbrain.harness.report.run_text import meaning
+from splitbrain.harness.run.external_interference import StatusSample, read_samples
 from splitbrain.harness.run.failure_timeline import read_fault_rows, timeline, violation_s
-from splitbrain.harness.run.locate_log_match import find_cited_line
-from splitbrain.harness.run.node_status_samples import StatusSample, read_samples
+from splitbrain.harness.run.log_patterns import find_cited_line
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
-from splitbrain.harness.stored_runs.isolation_level import read_isolation_level
 from splitbrain.harness.stored_runs.job_and_row_files import load_row
 from splitbrain.harness.stored_runs.saved_run import (
     SavedResults,
     SavedTest,
     read_events,
+    read_isolation_level,
     read_results,
     read_test,
 )
@@ -84,6 +84,9 @@ _MIN_OPERATIONS_FOR_STATISTICS = 100
 _MAX_NODES = 200
 _MAX_VERSIONS_LENGTH = 1000
 _PRUNED_NOTE = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
+
+_MAX_LOST_FILES = 10
+_MAX_LOSS_ROWS = 300
 
 
 class Report(NamedTuple):
@@ -162,7 +165,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         commands=_suggest_commands(directory, results, test),
         evidence=_render_evidence(results, example, history, data, violation),
         timeline=render_timeline(timeline(directory, signature)),
-        tables=build_tables(results, faults),
+        tables=_build_tables(results, faults),
         logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
         original=shrunk_run.render_original(directory, shrunk) if shrunk else "",
         diagram=shrunk_run.render_stored_diagram(directory),
@@ -365,8 +368,8 @@ def _render_evidence(
     """
     sections = []
     if example is not None and data.window is not None:
-        context = failure_context.describe_period(data.window, data.faults, data.nodes)
-        sections.append(render_counterexample(example, [*context, *failure_context.describe_other_checks(results)]))
+        context = failure_evidence.describe_period(data.window, data.faults, data.nodes)
+        sections.append(render_counterexample(example, [*context, *failure_evidence.describe_other_checks(results)]))
     if results is None:
         return "".join(sections)
     drawn = results.checks.get("linearizable") if sections else None
@@ -385,8 +388,41 @@ def _render_check(name: str, results: SavedResults, history: History, data: Page
     if name == "recovery":
         failed = [op for op in history.operations[-1000:] if op.status != "ok"][-_MAX_FAILED_OPERATIONS:]
         scale = TimeScale.from_history(history)
-        context = failure_context.describe_liveness_failure(history.operations, scale, data.faults, data.nodes)
+        context = failure_evidence.describe_liveness_failure(history.operations, scale, data.faults, data.nodes)
         return render_liveness_failure(context, failed)
     check = results.checks[name]
-    context = failure_context.describe_period(violation, data.faults, data.nodes) if violation else []
+    context = failure_evidence.describe_period(violation, data.faults, data.nodes) if violation else []
     return render_failed_check(name, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
+
+
+def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
+    """Return the tables of checks, faults and lost files; none for a run without results."""
+    if results is None:
+        return []
+    checks = [(name, check.verdict, check.reason) for name, check in results.checks.items()]
+    rows = [
+        (_format_seconds(fault.begin_ms), _format_seconds(fault.end_ms), fault.request, fault.target, fault.evidence)
+        for fault in faults
+    ]
+    return [
+        Table("Checks", ("check", "verdict", "reason"), checks),
+        Table("Faults", ("from", "to", "fault", "target", "evidence"), rows),
+        _build_loss_table(results.fault_rows),
+    ]
+
+
+def _build_loss_table(faults: Sequence[FaultRow]) -> Table:
+    """Return the table of what power failures lost, by node and file. The power fails when its fault ends."""
+    rows = [
+        ("" if fault.end is None else _format_seconds(1000 * fault.end), node, *item)
+        for fault in faults
+        for node, loss in read_losses(fault).items()
+        for item in loss.list_items(_MAX_LOST_FILES)
+    ]
+    if len(rows) > _MAX_LOSS_ROWS:
+        rows[_MAX_LOSS_ROWS:] = [("", "", f"({len(rows) - _MAX_LOSS_ROWS:,} more rows, from {RESULTS})", "")]
+    return Table("Lost in power failures", ("fault ended", "node", "file or directory operation", "outcome"), rows)
+
+
+def _format_seconds(ms: float | None) -> str:
+    return "" if ms is None else f"{ms / 1000:.1f} s"

@@ -18,8 +18,8 @@ from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.environments.timestamped_output import read_printed_lines
 from splitbrain.harness.report.page.chart_data_types import Period
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
-from splitbrain.harness.run.locate_log_match import CitedLine, find_printed_s
-from splitbrain.harness.run.node_status_samples import StatusSample, find_log_offset
+from splitbrain.harness.run.external_interference import StatusSample, find_log_offset
+from splitbrain.harness.run.log_patterns import CitedLine, find_printed_s
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.untrusted_files import BadRecord, Integer, node_files
 

@@ -11,11 +11,17 @@ inline script, but cannot access other pages or load any resource.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+import time
+from collections.abc import Mapping, Sequence
 from contextlib import closing
+from datetime import datetime
+from functools import cache
 from pathlib import Path
-from urllib.parse import quote, unquote_to_bytes
+from typing import NamedTuple
+from urllib.parse import quote, unquote_to_bytes, urlencode
 
+from jinja2 import Environment, PackageLoader, StrictUndefined
+from markupsafe import Markup
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
 from starlette.convertors import PathConvertor, register_url_convertor
@@ -29,9 +35,10 @@ from starlette.routing import Route
 from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import terminal
 from splitbrain.harness.report.campaign_page import render_campaign_page
 from splitbrain.harness.report.earlier_campaigns import load_campaign_history
-from splitbrain.harness.report.html_helpers import ORIGINAL_LINK
+from splitbrain.harness.report.html_helpers import ORIGINAL_LINK, read_asset
 from splitbrain.harness.report.web.catalogue_cache import StoreIndex
 from splitbrain.harness.report.web.confined_file_access import (
     StorePath,
@@ -41,10 +48,12 @@ from splitbrain.harness.report.web.confined_file_access import (
     resolve_path,
     stream_zip,
 )
-from splitbrain.harness.report.web.jinja_rendering import quote_path, render_template
-from splitbrain.harness.report.web.listing import build_campaigns_context, build_runs_context
 from splitbrain.harness.report.web.render_in_subprocess import RunPageRenderer, is_live
 from splitbrain.harness.store import PAGE
+from splitbrain.harness.stored_runs.parse_time import parse_time
+from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
+from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts, Filter
+from splitbrain.harness.systems import SYSTEMS
 
 ALLOWED_HOSTS = ("127.0.0.1", "localhost")
 """The accepted values of the Host header. Rejecting all others prevents DNS rebinding."""
@@ -57,6 +66,11 @@ _STORE_CONTENT_CSP = (
 _TEXT_SUFFIXES = {".json", ".jsonl", ".txt", ".log", ".md", ".toml", ".edn", ".html", ".xml"}
 _IMAGE_TYPES = {".png": "image/png", ".svg": "image/svg+xml"}
 _RELOAD_HEADERS = {"Refresh": "5"}
+
+RUNS_PER_PAGE = 100
+_MAX_CAMPAIGNS = 1000
+_VERDICTS = tuple(dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS]))
+_FILTER_FIELDS = ("verdict", "system", "nemesis", "version", "since", "until", "campaign")
 
 
 class _AnyPath(PathConvertor):
@@ -92,10 +106,12 @@ class Server:
         )
 
     def list_runs(self, request: Request) -> Response:
-        return _build_html_response(render_template("runs.html", build_runs_context(self._index, request.query_params)))
+        return _build_html_response(
+            _render_template("runs.html", _build_runs_context(self._index, request.query_params))
+        )
 
     def list_campaigns(self, request: Request) -> Response:
-        return _build_html_response(render_template("campaigns.html", build_campaigns_context(self._index)))
+        return _build_html_response(_render_template("campaigns.html", _build_campaigns_context(self._index)))
 
     async def serve_path(self, request: Request) -> Response:
         """Serve a path in the store: a report page, a file, or a directory listing."""
@@ -107,9 +123,9 @@ class Server:
         if not target.is_directory:
             return await run_in_threadpool(self._serve_file, name)
         if name and not name.endswith("/"):
-            return RedirectResponse(f"/store/{quote_path(name)}/")
+            return RedirectResponse(f"/store/{_quote_path(name)}/")
         listed = await run_in_threadpool(list_directory, self.store / target.path)
-        return _build_html_response(render_template("files.html", {"path": target.path, "entries": listed}))
+        return _build_html_response(_render_template("files.html", {"path": target.path, "entries": listed}))
 
     def serve_zip(self, request: Request) -> Response:
         """Stream a directory of the store as a zip archive. Responds with 404 for a file or the whole store."""
@@ -117,7 +133,7 @@ class Server:
         if not target.is_directory or target.path == Path():
             raise HTTPException(404, "only the directory of a run or a campaign is sent as a zip archive")
         name = "-".join(target.path.parts)
-        headers = {"Content-Disposition": f"attachment; filename*=utf-8''{quote_path(name)}.zip"}
+        headers = {"Content-Disposition": f"attachment; filename*=utf-8''{_quote_path(name)}.zip"}
         return StreamingResponse(
             stream_zip(self.store / target.path), media_type="application/zip", headers=_add_security_headers(headers)
         )
@@ -130,9 +146,9 @@ class Server:
             page, live = await run_in_threadpool(self._render_campaign, campaign), is_live(directory)
         else:
             page, live = await self._pages.render(directory), is_live(directory)
-        page = page.replace("<body>", f"<body>{render_template('links.html', {'path': target.path})}", 1)
+        page = page.replace("<body>", f"<body>{_render_template('links.html', {'path': target.path})}", 1)
         # The address is relative to the run's real directory, but the request may have come through `latest`.
-        page = page.replace(ORIGINAL_LINK, f"{ORIGINAL_LINK}/store/{quote_path(target.path)}/", 1)
+        page = page.replace(ORIGINAL_LINK, f"{ORIGINAL_LINK}/store/{_quote_path(target.path)}/", 1)
         return HTMLResponse(page, headers=_add_security_headers(_RELOAD_HEADERS if live else {}, _STORE_CONTENT_CSP))
 
     def _render_campaign(self, campaign: CampaignDirectory) -> str:
@@ -182,4 +198,112 @@ async def _handle_error(request: Request, error: Exception) -> Response:
     """Return an error page with the status of an `HTTPException`, or 422 for any other error."""
     status = error.status_code if isinstance(error, HTTPException) else 422
     message = error.detail if isinstance(error, HTTPException) else str(error)
-    return _build_html_response(render_template("refused.html", {"status": status, "message": message}), status)
+    return _build_html_response(_render_template("refused.html", {"status": status, "message": message}), status)
+
+
+class Choice(NamedTuple):
+    """A field of the form with a fixed set of values."""
+
+    name: str
+    values: Sequence[str]
+
+
+def _build_runs_context(index: StoreIndex, query: Mapping[str, str]) -> dict[str, object]:
+    """Return the context for `runs.html`. Raises `UsageError` if a query parameter is invalid."""
+    filters = {name: value for name in _FILTER_FIELDS if (value := query.get(name, "").strip())}
+    row_filter, page = _parse_filter(filters), _parse_page_number(query.get("page", "1"))
+    result = index.find(row_filter, RUNS_PER_PAGE, (page - 1) * RUNS_PER_PAGE)
+    total = sum(result.counts.values())
+    first = (page - 1) * RUNS_PER_PAGE + 1
+    return {
+        "store": index.store,
+        "filters": filters,
+        "choices": [Choice("verdict", _VERDICTS), Choice("system", tuple(SYSTEMS))],
+        "rows": result.rows,
+        "counts": result.counts,
+        "total": total,
+        "first": first,
+        "last": first + len(result.rows) - 1,
+        "is_refreshing": result.is_refreshing,
+        "newer": _build_page_url(filters, page - 1) if page > 1 else None,
+        "older": _build_page_url(filters, page + 1) if first + len(result.rows) <= total else None,
+    }
+
+
+def _build_campaigns_context(index: StoreIndex) -> dict[str, object]:
+    """Return the context for `campaigns.html`."""
+    campaigns: Sequence[CampaignCounts] = index.campaigns()
+    return {
+        "store": index.store,
+        "campaigns": campaigns[:_MAX_CAMPAIGNS],
+        "more": max(0, len(campaigns) - _MAX_CAMPAIGNS),
+    }
+
+
+def _parse_filter(filters: Mapping[str, str]) -> Filter:
+    """Convert the form's fields to a `Filter`. Raises `UsageError` for an unknown verdict or a malformed time."""
+    now = time.time()
+    verdict = filters.get("verdict")
+    if verdict is not None and verdict not in _VERDICTS:
+        raise UsageError(f"verdict {verdict}: unknown; choose from {', '.join(_VERDICTS)}")
+    times = {name: parse_time(name, filters[name], now) for name in ("since", "until") if name in filters}
+    return Filter(
+        verdict=None if verdict is None else (verdict,),
+        system=filters.get("system"),
+        nemesis=filters.get("nemesis"),
+        version=filters.get("version"),
+        campaign=filters.get("campaign"),
+        since=times.get("since"),
+        until=times.get("until"),
+    )
+
+
+def _parse_page_number(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and 1 <= int(text[:10]) < 1_000_000_000):
+        raise UsageError(f"page {text}: must be a number from 1")
+    return int(text)
+
+
+def _build_page_url(filters: Mapping[str, str], page: int) -> str:
+    return f"/?{urlencode({**filters, 'page': page})}"
+
+
+def _render_template(name: str, context: Mapping[str, object]) -> str:
+    """Render the template with this name."""
+    return _get_environment().get_template(name).render(context)
+
+
+@cache
+def _get_environment() -> Environment:
+    """Return the Jinja environment for the server's templates."""
+    environment = Environment(
+        loader=PackageLoader(__package__), autoescape=True, finalize=_escape_invisible, undefined=StrictUndefined,
+        trim_blocks=True, lstrip_blocks=True,
+    )  # fmt: skip
+    environment.filters |= {"path": _quote_path, "time": _format_time, "size": _format_size}
+    environment.globals["style"] = Markup(read_asset("style.css"))
+    return environment
+
+
+def _quote_path(path: object) -> str:
+    """Percent-encode a path for a URL, byte by byte, because file names need not be UTF-8."""
+    return quote(os.fsencode(str(path)))
+
+
+def _escape_invisible(value: object) -> object:
+    """Escape control and invisible characters in a template value, unless it is `Markup`."""
+    return value if isinstance(value, Markup) else terminal(str(value))
+
+
+def _format_time(seconds: float) -> str:
+    """Return the local date and time, to the minute."""
+    return datetime.fromtimestamp(seconds).strftime("%Y-%m-%d %H:%M")
+
+
+def _format_size(size: int) -> str:
+    """Return a number of bytes with at most three digits and a unit."""
+    for unit in ("B", "kB", "MB"):
+        if size < 1000:
+            return f"{size:.0f} {unit}"
+        size /= 1000  # type: ignore[assignment]
+    return f"{size:.1f} GB"

@@ -8,15 +8,15 @@ from __future__ import annotations
 import sqlite3
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from concurrent.futures import Future
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import TracebackType
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.report.web.single_flight import SingleFlightCache
 from splitbrain.harness.stored_runs import sqlite_index as catalogue
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts, Catalogue, Filter
@@ -25,6 +25,8 @@ _REFRESH_INTERVAL_S = 1.0
 _REFRESH_WAIT_S = 0.1
 _FIRST_REFRESH_WAIT_S = 2.0
 """How long a request waits for a refresh, and how long it waits for the first. After that it gets partial results."""
+
+Value = TypeVar("Value")
 
 
 class QueryResult(NamedTuple):
@@ -110,3 +112,32 @@ class StoreIndex:
             self._campaign_queries.clear()
             self._refreshed_at = time.monotonic()
             self._idle.set()
+
+
+class SingleFlightCache(Generic[Value]):
+    """A thread-safe cache whose values are kept until `clear` is called."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._futures: dict[Hashable, Future[Value]] = {}
+
+    def get(self, key: Hashable, compute: Callable[[], Value]) -> Value:
+        """Return the value for `key`, computing it if necessary.
+
+        If `compute` raises, so do all callers that wait for it, and the whole cache is cleared.
+        """
+        with self._lock:
+            existing = self._futures.get(key)
+            future = existing or self._futures.setdefault(key, Future())
+        if existing is None:
+            try:
+                future.set_result(compute())
+            except BaseException as error:  # noqa: BLE001 - raised below, for all who wait
+                future.set_exception(error)
+                self.clear()
+        return future.result()
+
+    def clear(self) -> None:
+        """Discard all cached values."""
+        with self._lock:
+            self._futures = {}

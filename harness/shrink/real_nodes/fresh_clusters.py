@@ -1,10 +1,14 @@
-"""Run candidates as ordinary tests, each on a new cluster, and keep the directory of each one's last failure."""
+"""Run candidates as ordinary tests, each on a new cluster, and measure the scenario that a search has found.
+
+The directory of each candidate's last failure is kept.
+"""
 
 from __future__ import annotations
 
 import shutil
 import time
 from collections import Counter
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -14,15 +18,21 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.run.build_and_run import run_test
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay_artefact import first_signature
+from splitbrain.harness.run.reproduction_rate import confidence_interval
 from splitbrain.harness.run.scenario_rounds import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
-from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome
+from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
+from splitbrain.harness.shrink.summary_record import Measurement
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.test import MAX_SEED, Test
 from splitbrain.harness.validate_test import validate_test
+from splitbrain.harness.workloads import WORKLOADS
 
 _MIN_TIMEOUT_S = 10.0
+
+MIN_TIME_LIMIT_S = 20.0
+"""The time limit of a shrunk scenario. A correct system has to withstand it for that long."""
 
 
 class FreshClusters:
@@ -110,3 +120,54 @@ class FreshClusters:
         if self._target.signature.checker != "recovery":
             timeouts = timeouts._replace(recovery_timeout=min(timeouts.recovery_timeout, remaining_s))
         return test.with_timeouts(timeouts)
+
+
+def choose_time_limit(search: ScenarioSearch) -> float:
+    """Return the time limit of the result: more than its attempts had, so that it fails even more reliably."""
+    return max(MIN_TIME_LIMIT_S, 2 * search.time_limit_s)
+
+
+def run_measurements(best: Candidate, test: Test, search: ScenarioSearch, clusters: FreshClusters) -> Iterator[Results]:
+    """Yield the results of the candidate on fresh clusters.
+
+    Their number is fixed in advance, even if they then take longer than expected. Failing runs are shorter than others,
+    so stopping at a deadline would distort the rate.
+    """
+    time_limit_s = choose_time_limit(search)
+    for _ in range(search.count_measurements(best, time_limit_s)):
+        yield clusters.run(best, test, time_limit_s)
+
+
+def summarize_measurements(target: Target, outcomes: Sequence[Results]) -> Measurement | None:
+    """Count the outcomes; None if there are none."""
+    failures = [results for results in outcomes if target.find_in(results) is not None]
+    invalid, unknown = (
+        sum(results.verdict is verdict for results in outcomes) for verdict in (Verdict.INVALID, Verdict.UNKNOWN)
+    )
+    low, high = confidence_interval(len(failures), len(outcomes) - unknown)
+    seconds = [round(measure_rounds(results.rounds), 2) for results in failures if results.rounds]
+    measurement = Measurement(len(outcomes), len(failures), invalid - len(failures), unknown, low, high, seconds)
+    return measurement if outcomes else None
+
+
+def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> list[str]:
+    """Return the limits of what the search has shown."""
+    notes, best = [], search.best
+    if not (workload := WORKLOADS.find(test.workload)).is_repeatable:
+        cause = f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`"
+        notes.append(f"{cause}; each cluster ran a single round")
+    score = search.scores[best] if best is not None and search.reliable is None else None
+    if score is not None and score.failures < score.attempts:
+        rate = f"this scenario failed in {score.failures} of {score.attempts} attempts, and none failed reliably"
+        notes.append(f"the failure is too rare to shrink in this time: {rate}; try a larger --wall")
+    elif best is not None and not search.is_finished:
+        notes.append("the search ended before it had tried every simpler scenario; a larger --wall may find one")
+    scores = [score for candidate, score in search.scores.items() if not candidate.faults]
+    if best is not None and best.faults and (attempts := sum(score.attempts for score in scores)):
+        failures = sum(score.failures for score in scores)
+        notes.append(f"without faults, it failed in {failures} of {attempts} attempts; other faults may cause it too")
+    notes += [
+        f"a cluster of size {size} did not form, and was not tried again" for size in sorted(search.impossible_sizes)
+    ]
+    others = clusters.other_failures.most_common(3)
+    return [*notes, *(f"{count} of the attempts failed differently: {signature}" for signature, count in others)]

@@ -13,7 +13,7 @@ from splitbrain.checkers.isolation_result import IsolationAnomaly
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.explicit_schedule import Schedule
-from splitbrain.harness.nemesis.faults_from_history import recorded_faults
+from splitbrain.harness.nemesis.history_operations import recorded_faults
 from splitbrain.harness.nemesis.scenario import list_specs
 from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.shrink.attempt import Target, violation_ns

@@ -14,17 +14,17 @@ from msgspec.structs import replace
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.replay_command_line import replay_command
 from splitbrain.harness.run.judge import Results
-from splitbrain.harness.shrink.real_nodes.fresh_clusters import FreshClusters
-from splitbrain.harness.shrink.real_nodes.initial_candidates import list_candidates
-from splitbrain.harness.shrink.real_nodes.measure_scenario import (
+from splitbrain.harness.shrink.original_as_simulated_test import RecordedFailure
+from splitbrain.harness.shrink.real_nodes.fresh_clusters import (
+    FreshClusters,
     choose_time_limit,
+    list_notes,
     run_measurements,
     summarize_measurements,
 )
+from splitbrain.harness.shrink.real_nodes.initial_candidates import list_candidates
 from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
-from splitbrain.harness.shrink.real_nodes.search_caveats import list_notes
-from splitbrain.harness.shrink.recorded_failure import RecordedFailure
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary_record import Size, Summary
 from splitbrain.harness.store import RunDirectory, Say, save

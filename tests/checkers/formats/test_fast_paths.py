@@ -11,8 +11,8 @@ from splitbrain.checkers import HistoryError, formats
 from splitbrain.checkers.formats import edn_fast_path, edn_parser, jepsen_edn, log_fast_path
 from splitbrain.checkers.formats.event_batches import flatten
 from splitbrain.checkers.formats.fields_to_events import FieldMapper
-from splitbrain.checkers.formats.history_txt import HistoryTxtParser
 from splitbrain.checkers.formats.jepsen_log import LogParser
+from splitbrain.checkers.formats.jepsen_operation_lines import HistoryTxtParser
 from splitbrain.checkers.formats.kernels import edn_values
 from splitbrain.checkers.formats.lazy_edn_table import LazyEdnTable
 from splitbrain.checkers.history.columnar import columns

@@ -11,7 +11,7 @@ from splitbrain.checkers import HistoryError, Model, ModelError, Operation, Verd
 from splitbrain.checkers.models.guess import guess
 from splitbrain.checkers.models.model import ILLEGAL
 from splitbrain.checkers.models.normalize_replies import normalize_history
-from splitbrain.checkers.models.set_anomalies_and_order import _new_observations
+from splitbrain.checkers.models.sets import _new_observations
 
 VALID, INVALID = Verdict.VALID, Verdict.INVALID
 

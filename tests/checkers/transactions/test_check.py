@@ -13,7 +13,7 @@ from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.svg.violation_image import render_svg
 from splitbrain.checkers.transactions.graph import LevelGraph
 from splitbrain.checkers.transactions.infer_dependencies import Transactions
-from splitbrain.checkers.transactions.level_names import parse_level
+from splitbrain.checkers.transactions.levels import parse_level
 from support import ROOT
 from support.isolation_oracle import compare, compare_on_request, random_history, recorded, replay
 from support.transaction_notation import history

@@ -14,8 +14,8 @@ from splitbrain.harness.agent.node_supervisor import (
     read_log,
     shorten_log,
 )
+from splitbrain.harness.run.external_interference import find_log_offset
 from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
-from splitbrain.harness.run.node_status_samples import find_log_offset
 
 CHATTER = b"x" * 1023 + b"\n"
 FLOOD = CHATTER * (MAX_LOG_BYTES // len(CHATTER) + 1)

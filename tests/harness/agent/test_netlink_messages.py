@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.agent.netlink_messages import parse_error_code
-from splitbrain.harness.agent.nfqueue_socket import (
+from splitbrain.harness.agent.nfqueue import (
     ACCEPT,
     REPEAT,
     Packet,

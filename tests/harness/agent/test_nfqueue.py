@@ -12,8 +12,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from splitbrain.harness.agent.iptables_rules import queue_rules
-from splitbrain.harness.agent.nfqueue import PacketQueue
-from splitbrain.harness.agent.nfqueue_socket import QueueSocket
+from splitbrain.harness.agent.nfqueue import PacketQueue, QueueSocket
 from splitbrain.harness.agent.traffic_shaping_model import PacketSchedule, Scheduler, Traffic
 from support.waiting import eventually
 

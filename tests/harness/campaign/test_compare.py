@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.campaign.compare import compare_campaigns
-from splitbrain.harness.campaign.count_flaky_tests import count_flaky
-from splitbrain.harness.campaign.failure_versions import find_failure_versions
+from splitbrain.harness.campaign.failure_groups import count_flaky, find_failure_versions
 from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from support.campaigns import CELL, STALE, figures

@@ -12,7 +12,7 @@ from splitbrain.harness.campaign.compare import compare_campaigns
 from splitbrain.harness.campaign.gate import evaluate_gate
 from splitbrain.harness.campaign.plan_schema import Gate
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.equivalent_option_values import Spellings
+from splitbrain.harness.stored_runs.upgrade_legacy_records import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.define_from_keywords import define_case
 from support.campaigns import CELL, STALE, accepting, summary

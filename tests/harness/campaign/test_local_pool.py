@@ -15,10 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign import forked_processes, local_pool
-from splitbrain.harness.campaign.forked_processes import ChildProcesses
+from splitbrain.harness.campaign import local_pool
 from splitbrain.harness.campaign.gate import evaluate_gate
-from splitbrain.harness.campaign.local_pool import RunLimits, Task, run_all, run_process
+from splitbrain.harness.campaign.local_pool import ChildProcesses, RunLimits, Task, run_all, run_process
 from splitbrain.harness.campaign.plan_schema import Gate
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell
 from splitbrain.harness.stored_runs.job_and_row_files import Assignment
@@ -34,7 +33,7 @@ def program(monkeypatch, text):
     """Let runs be this program instead, under the limits that they have."""
     header = "from splitbrain.harness.campaign.forkserver import serve_fork_requests"
     text = f"{header}\nif serve_fork_requests(): exec({text!r})"
-    monkeypatch.setattr(forked_processes, "FORK_SERVER_COMMAND", (sys.executable, "-c", text))
+    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", (sys.executable, "-c", text))
 
 
 @pytest.fixture
@@ -86,8 +85,8 @@ def test_without_results_no_exit_is_a_verdict(tmp_path, monkeypatch, text, ended
 
 def test_a_run_may_take_no_more_memory_than_the_campaign(tmp_path, monkeypatch, children):
     program(monkeypatch, "import resource, sys; print(resource.getrlimit(resource.RLIMIT_AS), file=sys.stderr)")
-    limited = ("prlimit", f"--as={1 << 30}", *forked_processes.FORK_SERVER_COMMAND)
-    monkeypatch.setattr(forked_processes, "FORK_SERVER_COMMAND", limited)
+    limited = ("prlimit", f"--as={1 << 30}", *local_pool.FORK_SERVER_COMMAND)
+    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", limited)
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == str((1 << 30, 1 << 30))
 
 
@@ -129,7 +128,7 @@ _PARENT = """
 import sys, threading
 from pathlib import Path
 from splitbrain.harness.campaign.local_pool import RunLimits, run_process
-from splitbrain.harness.campaign.forked_processes import ChildProcesses
+from splitbrain.harness.campaign.local_pool import ChildProcesses
 run = Path(sys.argv[1])
 words = ["--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "100000", "--seed", "1"]
 run_process(words, run, run, RunLimits(1000.0, 8192), ChildProcesses())
@@ -200,7 +199,7 @@ def test_a_run_whose_starter_is_killed_counts_as_killed_and_the_next_has_another
 
 
 def test_without_a_starter_a_run_has_crashed(tmp_path, monkeypatch):
-    monkeypatch.setattr(forked_processes, "FORK_SERVER_COMMAND", (sys.executable, "-c", "raise SystemExit(7)"))
+    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", (sys.executable, "-c", "raise SystemExit(7)"))
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     (row,) = run_all([Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=AMPLE)], jobs=1)
     assert (row.verdict, row.reason) == ("crash", "crash: the process that starts runs has ended with exit code 7")
@@ -208,8 +207,8 @@ def test_without_a_starter_a_run_has_crashed(tmp_path, monkeypatch):
 
 def test_a_starter_may_print_while_it_starts(tmp_path, monkeypatch, children):
     program(monkeypatch, "import sys; print('begun', file=sys.stderr)")
-    *command, text = forked_processes.FORK_SERVER_COMMAND
-    monkeypatch.setattr(forked_processes, "FORK_SERVER_COMMAND", (*command, f"print('hello', flush=True)\n{text}"))
+    *command, text = local_pool.FORK_SERVER_COMMAND
+    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", (*command, f"print('hello', flush=True)\n{text}"))
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == "begun"
 
 

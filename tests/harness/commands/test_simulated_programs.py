@@ -18,14 +18,13 @@ from msgspec.structs import replace
 from splitbrain import FaultWindow, ScheduledOperation, simulate, strategies
 from splitbrain.harness.campaign.delete_generated_files import delete, list_run_files
 from splitbrain.harness.environments.sim_programs import platform_support
-from splitbrain.harness.environments.sim_programs.process_watchdog import read_process_state
+from splitbrain.harness.environments.sim_programs.process_channel import read_process_state
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run import build_and_run
 from splitbrain.harness.run.replay_artefact import read_artefact
 from splitbrain.harness.shrink.attempt import try_candidate
-from splitbrain.harness.shrink.original_as_simulated_test import to_original
+from splitbrain.harness.shrink.original_as_simulated_test import read_failure, to_original
 from splitbrain.harness.shrink.program_search import ProgramSearch
-from splitbrain.harness.shrink.recorded_failure import read_failure
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save
 from splitbrain.harness.testing.define_from_keywords import define_case

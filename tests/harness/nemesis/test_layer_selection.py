@@ -11,8 +11,8 @@ from splitbrain.harness.define_test import define
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local import LocalEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.layer_selection import select_layers
 from splitbrain.harness.nemesis.nemesis_option import format_nemesis, parse_nemesis
+from splitbrain.harness.nemesis.select_faults import select_layers
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.run.select_run_faults import select_run_faults
 from splitbrain.harness.stored_runs.cell_and_job_types import Cell

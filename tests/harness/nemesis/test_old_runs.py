@@ -17,8 +17,7 @@ from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
 from splitbrain.harness.nemesis.fault_impact_rows import fault_rows
-from splitbrain.harness.nemesis.faults_from_history import recorded_faults
-from splitbrain.harness.nemesis.history_operations import parse_outcome
+from splitbrain.harness.nemesis.history_operations import parse_outcome, recorded_faults
 from splitbrain.harness.run.judge import Results
 from splitbrain.harness.run.replay_artefact import read_artefact
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS

@@ -11,8 +11,7 @@ import pytest
 from msgspec import UNSET
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.environments.sim.loop import Loop
-from splitbrain.harness.environments.sim.runtime import SimRuntime
+from splitbrain.harness.environments.sim.loop import Loop, SimRuntime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import AnyOf, Calls, Context, Stagger, Template, TimeLimit, clients, nemesis
 from splitbrain.harness.generator.interpreter import Completion

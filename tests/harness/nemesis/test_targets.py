@@ -11,8 +11,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.base import NodeObservation
-from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
-from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS, TARGET_WEIGHTS, choose_nodes
+from splitbrain.harness.nemesis.targets import (
+    TARGET_DESCRIPTIONS,
+    TARGET_WEIGHTS,
+    ClusterView,
+    NoTargetError,
+    choose_nodes,
+)
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 from support.synthetic_clusters import FIVE, calm, names, random_views, seeds, status, with_nodes

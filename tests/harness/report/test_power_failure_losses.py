@@ -7,9 +7,8 @@ import json
 import pytest
 
 from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
-from splitbrain.harness.report.fault_evidence_text import describe_evidence
+from splitbrain.harness.report.fault_evidence_text import Loss, describe_evidence, read_losses
 from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.report.power_failure_losses import Loss, read_losses
 from splitbrain.harness.report.run_details_text import render_run_details
 from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
 from splitbrain.harness.stored_runs.saved_run import read_results

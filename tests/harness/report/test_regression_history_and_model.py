@@ -5,8 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Budget, Model, Operation, check, models
-from splitbrain.harness.report.regression_history_and_model import choose_history
-from splitbrain.harness.report.regression_test_source import render_recorded_test
+from splitbrain.harness.report.regression_test_source import choose_history, render_recorded_test
 
 ARTEFACT = SimpleNamespace(
     failure=None, version="1", seed=1, definition=SimpleNamespace(environment="local", name="x", seed=1)

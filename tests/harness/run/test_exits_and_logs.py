@@ -14,8 +14,7 @@ from splitbrain.harness.environments.base import OutputRange
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature, all_signatures
 from splitbrain.harness.run.exit_check import check_exits
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.exit_policy import ExitPolicy
+from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy
 from splitbrain.harness.run.judge import judge
 from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
 from splitbrain.harness.run.replay_artefact import first_signature

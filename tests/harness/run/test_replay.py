@@ -19,13 +19,10 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.run.bisect_exit_code import bisect_code
-from splitbrain.harness.run.build_replay_test import build_replay_test, is_exact_replay
-from splitbrain.harness.run.check_outcome import Check
+from splitbrain.harness.run.check_outcome import Check, DescribedViolation
 from splitbrain.harness.run.first_replay_difference import first_difference
-from splitbrain.harness.run.replay_artefact import read_artefact
-from splitbrain.harness.run.reproduction_rate import confidence_interval, tally_replays
-from splitbrain.harness.run.violation_records import DescribedViolation
+from splitbrain.harness.run.replay_artefact import build_replay_test, is_exact_replay, read_artefact
+from splitbrain.harness.run.reproduction_rate import bisect_code, confidence_interval, tally_replays
 from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION
 

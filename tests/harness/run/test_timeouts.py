@@ -17,9 +17,8 @@ from splitbrain.harness.campaign.load_plan import load_plan
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.run.build_and_run import settle_timeouts
-from splitbrain.harness.run.build_replay_test import build_replay_test
 from splitbrain.harness.run.node_data_cleanup import remove_node_data
-from splitbrain.harness.run.replay_artefact import build_artefact
+from splitbrain.harness.run.replay_artefact import build_artefact, build_replay_test
 from splitbrain.harness.stored_runs.cell_and_job_types import parse_run_command
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts, read_timeouts
 from splitbrain.harness.test import Test

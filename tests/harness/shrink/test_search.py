@@ -22,8 +22,7 @@ from splitbrain.harness.run.failure_timeline import timeline
 from splitbrain.harness.run.replay_artefact import first_signature, read_artefact
 from splitbrain.harness.shrink import smaller_variants
 from splitbrain.harness.shrink.attempt import Target, try_candidate
-from splitbrain.harness.shrink.original_as_simulated_test import to_original
-from splitbrain.harness.shrink.recorded_failure import read_failure
+from splitbrain.harness.shrink.original_as_simulated_test import read_failure, to_original
 from splitbrain.harness.shrink.search import SimulatorSearch
 from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save

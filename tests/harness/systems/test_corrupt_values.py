@@ -12,7 +12,7 @@ from msgspec import json
 
 from splitbrain import Definite, Indefinite, Mismatch, NodeLocation, Versioned
 from splitbrain.harness.systems import cas_objects, etcd, postgresql, transaction_client_helpers
-from splitbrain.harness.systems.decode_client_value import decode_stored
+from splitbrain.harness.systems.transaction_client_helpers import decode_stored
 from splitbrain.harness.systems.zookeeper import ZooKeeperClient
 
 NODE = NodeLocation("n1", "127.0.0.1", 1, "data")

@@ -27,10 +27,9 @@ from splitbrain.harness.environments.policy import VIRTUAL_TIME
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.generator.interpreter import Interpreter
-from splitbrain.harness.run.client_worker import Worker
 from splitbrain.harness.run.coverage_checks import count_overlaps
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.interpreter_loop import Driver
+from splitbrain.harness.run.interpreter_loop import Driver, Worker
 from splitbrain.harness.systems import cas_objects
 from splitbrain.harness.systems.client import Indefinite
 from splitbrain.harness.workloads import WORKLOADS, is_served

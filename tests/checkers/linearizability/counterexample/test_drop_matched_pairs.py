@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import History, Operation, check, models
-from splitbrain.checkers.linearizability.counterexample.drop_matched_pairs import has_pairs, match_pairs
+from splitbrain.checkers.linearizability.counterexample.minimize import has_pairs, match_pairs
 from splitbrain.checkers.models import ILLEGAL
 
 LOCKS = ("mutex", "lock")

@@ -11,7 +11,7 @@ from splitbrain.checkers import Budget, Event, History, ModelError, Operation, V
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.linearizability.engine_result import Answer, Decision
 from splitbrain.checkers.linearizability.queue import engine
-from splitbrain.checkers.linearizability.queue.encode_operations import encode_operations
+from splitbrain.checkers.linearizability.queue.engine import encode_operations
 from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
 from support.checker_oracle import is_linearizable
 from support.fuzz_queues import MODELS, PURE, a_queue, made, outcomes, simulated, swapped

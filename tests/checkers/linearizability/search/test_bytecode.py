@@ -60,9 +60,9 @@ def history_of(name, random):
 @pytest.mark.usefixtures("both_kernels")
 def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name, monkeypatch):
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.vector_set_allocation.MIN_WORDS", 32
+        "splitbrain.checkers.linearizability.search.vector_state_bytecode.MIN_WORDS", 32
     )  # so that pools have to grow
-    monkeypatch.setattr("splitbrain.checkers.linearizability.search.vector_set_allocation.COPY_CHUNK_WORDS", 5)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.search.vector_state_bytecode.COPY_CHUNK_WORDS", 5)
     for seed in range(200):
         history, model = history_of(name, Random(seed)), models.get(name, INITIAL[name] if seed % 2 else None)
         relevant = [one for one in history if model.is_relevant(one)]

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.agent.disk_layer.corruption import corrupt, repair
+from splitbrain.harness.agent.disk_layer.daemon import corrupt, repair
 from splitbrain.harness.agent.disk_layer.volatile_file import PAGE_SIZE
 from support.disk_layer import ModelDisk, read_all
 

@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.attach import LABEL, AttachEnvironment
 from splitbrain.harness.environments.docker.existing_containers_option import parse_container_hosts
-from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
 from support.leftovers import on_engine, things_labelled

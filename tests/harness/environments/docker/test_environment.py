@@ -24,7 +24,7 @@ from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.docker import environment as docker_environment
 from splitbrain.harness.environments.docker import run_resources
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL, Owner
+from splitbrain.harness.environments.docker.run_resources import RUN_LABEL, Owner
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.undo_log import FileUndoLog, RunEntry

@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.agent.measurement_types import ClockShift, CpuQuota, QueueCounts
 from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, NodeObservation
-from splitbrain.harness.environments.docker.resource_owner import RUN_LABEL
+from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
 from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by

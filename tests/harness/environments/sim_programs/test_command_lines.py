@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.environments.sim_programs.fork_server_imports import find_preloads
+from splitbrain.harness.environments.sim_programs.launch import find_preloads
 from splitbrain.harness.environments.sim_programs.python_command import PythonCommand, parse_command
 
 PYTHON = sys.executable

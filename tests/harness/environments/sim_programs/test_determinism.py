@@ -10,8 +10,8 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.environments.sim_programs import environment as program_environment
+from splitbrain.harness.environments.sim_programs.fork_server import close_idle_servers
 from splitbrain.harness.environments.sim_programs.process_channel import Channel
-from splitbrain.harness.environments.sim_programs.server_pool import close_idle_servers
 from splitbrain.harness.testing.define_from_keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.environments.sim_programs import platform_support, process_watchdog
+from splitbrain.harness.environments.sim_programs import platform_support, process_channel
 from splitbrain.harness.errors import UsageError
 from support.programs.scripted import Simulated
 
@@ -69,7 +69,7 @@ def test_a_program_cannot_catch_a_refusal(tmp_path):
 
 @pytest.mark.slow
 def test_a_busy_loop_and_a_blocked_read_are_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(process_watchdog, "BUSY_LIMIT_S", 0.2)
+    monkeypatch.setattr(process_channel, "BUSY_LIMIT_S", 0.2)
     busy = "import threading; done = []; threading.Timer(1, done.append, [1]).start()\nwhile not done: len(done)"
     assert re.search(r"a thread has computed for 0.2 s .* \(node.py:2\)", refuse(tmp_path, busy))
     blocked = "import os\nopen(os.pipe()[0]).read()"

@@ -20,7 +20,7 @@ from splitbrain.harness.environments.ssh import environment as ssh
 from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.environment import SshEnvironment
 from splitbrain.harness.environments.ssh.hosts_option import parse_ssh_hosts
-from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
+from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.heal import heal
 from splitbrain.harness.systems.base import System

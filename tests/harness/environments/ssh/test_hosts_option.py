@@ -10,8 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.environments.ssh.hosts_option import SshHost, parse_ssh_hosts
-from splitbrain.harness.environments.ssh.identities_and_host_keys import SshAccess
-from splitbrain.harness.environments.ssh.resolve_endpoint import resolve_endpoint, resolve_node_address
+from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess, resolve_endpoint, resolve_node_address
 from splitbrain.harness.errors import UsageError
 
 words = st.text("abcdefghijklmnopqrstuvwxyz0123456789", min_size=1, max_size=8)

@@ -21,10 +21,10 @@ from splitbrain.harness.agent.measurement_types import (
 )
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.history_operations import is_proved, unproved_nodes
 from splitbrain.harness.nemesis.resolved_fault_base import Observations
+from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
 from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
 from support.synthetic_clusters import (
     EFFECTIVE,

@@ -14,10 +14,9 @@ from msgspec.structs import fields
 from splitbrain.harness.agent.traffic_shaping_model import Traffic
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.cluster_view import ClusterView, NoTargetError
 from splitbrain.harness.nemesis.faults.clock import random_bump_ms, random_drift, random_skew_ms
 from splitbrain.harness.nemesis.grudges import SHAPES
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError
 from support.synthetic_clusters import (
     FIVE,
     calm,

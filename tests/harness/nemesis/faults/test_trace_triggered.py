@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain import simulate
-from splitbrain.harness.agent.trace_follower import TraceFollower
+from splitbrain.harness.agent.log_reader import TraceFollower
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.sim.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError

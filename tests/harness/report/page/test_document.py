@@ -11,9 +11,8 @@ import msgspec
 import pytest
 
 from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.report.page.chart_data_types import PageData
+from splitbrain.harness.report.page.chart_data_types import PageData, sample_indexes
 from splitbrain.harness.report.page.failure_evidence import render_failed_check
-from splitbrain.harness.report.page.operation_columns import sample_indexes
 from splitbrain.harness.stored_runs.saved_run import read_results
 from splitbrain.harness.workloads.register import Register
 

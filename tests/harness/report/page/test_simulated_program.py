@@ -11,7 +11,7 @@ import pytest
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim_programs import platform_support
-from splitbrain.harness.environments.sim_programs.clock import HostClock
+from splitbrain.harness.environments.sim_programs.simulated_host import HostClock
 from splitbrain.harness.environments.timestamped_output import PrintedLine, read_printed_lines, write_printed_lines
 from splitbrain.harness.report.diagram.build_by_replay import build_diagram
 from splitbrain.harness.report.page.build_report import build_report
