@@ -21,12 +21,12 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from splitbrain.harness.campaign.create import create_campaign
-from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
-from splitbrain.harness.campaign.local_pool import RunLimits, run_all
-from splitbrain.harness.campaign.on_failure_hook import FailureHook
+from splitbrain.harness.campaign.hook import FailureHook
+from splitbrain.harness.campaign.plan.load import load_plan, parse_seeds
+from splitbrain.harness.campaign.pools.local import RunLimits, run_all
 from splitbrain.harness.campaign.runner import CampaignRunner, Executor
-from splitbrain.harness.commands.console.campaign_progress import CampaignProgress
-from splitbrain.harness.stored_runs.job_and_row_files import Assignment
+from splitbrain.harness.commands.console.progress import CampaignProgress
+from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import Outcome, Row
 
 
@@ -70,19 +70,19 @@ def engine_of(name: str, jobs: int, stack: ExitStack) -> Executor:
         return lambda tasks: run_all(tasks, jobs)
     from distributed import LocalCluster
 
-    from splitbrain.harness.campaign import dask_pool
+    from splitbrain.harness.campaign.pools import dask
 
     hollow = name == "hollow"
     cluster = LocalCluster(n_workers=jobs, threads_per_worker=1, processes=not hollow, dashboard_address=None)
     stack.enter_context(cluster)
     if hollow:
-        dask_pool.run_remotely = nothing
-    return dask_pool.connect(cluster.scheduler_address, keep_all_files=False)
+        dask.run_remotely = nothing
+    return dask.connect(cluster.scheduler_address, keep_all_files=False)
 
 
 def nothing(assignment: Assignment, limits: RunLimits, keep_all_files: bool) -> bytes:
     """What a worker gives back of a run, without having made one; as large as a valid run's results are."""
-    from splitbrain.harness.campaign.dask_pool import RemoteRun, pack_run
+    from splitbrain.harness.campaign.pools.dask import RemoteRun, pack_run
 
     row = Row(
         run=f"{assignment.campaign}/{assignment.job}",

@@ -17,10 +17,10 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.catalogue import FILE, open_catalogue
+from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
-from splitbrain.harness.stored_runs.sqlite_index import FILE, open_catalogue
 
 FILTERS = (
     (),

@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from subprocess import PIPE
 
-from splitbrain.harness.agent import layer_daemon_rpc
-from splitbrain.harness.agent.launcher.seccomp_daemon import CONTROL_SOCKET, EXECUTABLE
+from splitbrain.harness.agent import layer_rpc
+from splitbrain.harness.agent.launcher.daemon import CONTROL_SOCKET, EXECUTABLE
 
 TIMEOUT_S = 120
 POLL_S = 0.01
@@ -71,9 +71,9 @@ def skewing_launcher(directory: Path, clock: str) -> Iterator[Path]:
                 if daemon.poll() is not None or time.monotonic() > deadline:
                     sys.exit("the launcher's daemon did not start")
                 time.sleep(POLL_S)
-            layer_daemon_rpc.call(directory / CONTROL_SOCKET, "set_clock", **SETTING)
+            layer_rpc.call(directory / CONTROL_SOCKET, "set_clock", **SETTING)
             yield directory / EXECUTABLE
-            if problems := layer_daemon_rpc.call(directory / CONTROL_SOCKET, "problems"):
+            if problems := layer_rpc.call(directory / CONTROL_SOCKET, "problems"):
                 sys.exit(problems[0])
         finally:
             daemon.kill()

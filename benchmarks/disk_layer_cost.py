@@ -25,13 +25,13 @@ from statistics import median
 
 from repeated_runs import print_table
 
-from splitbrain.harness.agent import layer_daemon_rpc
-from splitbrain.harness.environments import reexec_in_namespace
-from splitbrain.harness.environments.node_location import SERVICE_PORT, NodeLocation
+from splitbrain.harness.agent import layer_rpc
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.environments.location import SERVICE_PORT, NodeLocation
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.etcd import Etcd, EtcdClient
-from splitbrain.harness.systems.postgresql import PostgresError, PostgreSQL
-from splitbrain.harness.systems.redis import Redis, RedisError
+from splitbrain.harness.systems.builtin.etcd import Etcd, EtcdClient
+from splitbrain.harness.systems.builtin.postgresql import PostgresError, PostgreSQL
+from splitbrain.harness.systems.builtin.redis import Redis, RedisError
 
 CLIENTS = 6
 REDIS_BATCH = 10_000
@@ -114,7 +114,7 @@ def disk_layer(node: NodeLocation) -> Iterator[None]:
     try:
         yield
     finally:
-        layer_daemon_rpc.call(socket, "stop", export=False)
+        layer_rpc.call(socket, "stop", export=False)
         daemon.wait(TIMEOUT_S)
 
 
@@ -176,10 +176,10 @@ def main() -> int:
     given = parser.parse_args()
     if min(given.runs, given.seconds) < 1:
         parser.exit(254, "--runs, --seconds: must be 1 or more\n")
-    if not reexec_in_namespace.is_inside():
-        if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if not namespaces.is_inside():
+        if (reason := namespaces.why_unavailable()) is not None:
             parser.exit(254, f"{reason}\n")
-        return reexec_in_namespace.reexecute([sys.executable, *sys.argv])
+        return namespaces.reexecute([sys.executable, *sys.argv])
     rows = [compare(name, given.runs, given.seconds) for name in given.row or DATABASES]
     print_table(["database", "writes/s on tmpfs", "writes/s on the layer", "ratio", "range of ratios"], rows)
     return 0

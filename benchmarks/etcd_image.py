@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import tarfile
 
-from splitbrain.harness.systems.etcd import Etcd
+from splitbrain.harness.systems.builtin.etcd import Etcd
 
 IMAGE = "splitbrain-benchmark-etcd"
 NOBODY = 65534

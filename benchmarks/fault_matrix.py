@@ -27,19 +27,20 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
-from splitbrain.harness.define_test import node_names
-from splitbrain.harness.environments import ENVIRONMENTS, reexec_in_namespace
+from splitbrain.harness.definition import node_names
+from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.history_operations import Continued, Ended, Skipped
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.nemesis.history import Continued, Ended, Skipped
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.nemesis.random_schedule import random_request
-from splitbrain.harness.nemesis.select_faults import RecurringFault, select_possible_faults
-from splitbrain.harness.run import choose_environment
+from splitbrain.harness.nemesis.selection import RecurringFault, select_possible_faults
+from splitbrain.harness.run.environment import create_environment
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
 
@@ -172,9 +173,7 @@ def measure(options: argparse.Namespace, directory: Path) -> list[Measurement]:
         accept_unknown_hosts=options.accept_unknown_hosts,
     )
     system = Raft()
-    environment = choose_environment.create_environment(
-        test, system, directory, lambda notice: print(notice, file=sys.stderr)
-    )
+    environment = create_environment(test, system, directory, lambda notice: print(notice, file=sys.stderr))
     bench = Bench(environment, system, directory)
     try:
         return environment.run(lambda: bench.measure(options.seed, options.repeat))
@@ -190,7 +189,7 @@ def measured_elsewhere(environment: str, arguments: Sequence[str]) -> list[Measu
     with tempfile.TemporaryDirectory() as directory:
         rows = Path(directory) / "rows.json"
         again = [sys.executable, "-P", __file__, *arguments, "--env", environment, "--rows", str(rows)]
-        enter = reexec_in_namespace.reexecute if environment == "local" else subprocess.call
+        enter = namespaces.reexecute if environment == "local" else subprocess.call
         code = enter(again)
         if code != 0:
             sys.exit(f"{environment}: the measurement ended with {code}")

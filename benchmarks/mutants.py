@@ -31,7 +31,7 @@ import splitbrain
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import options
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.raft_impl.mutants import MUTANTS
 

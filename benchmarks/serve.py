@@ -22,7 +22,7 @@ from urllib.request import urlopen
 
 from catalogue import rows
 
-from splitbrain.harness.stored_runs.sqlite_index import open_catalogue
+from splitbrain.harness.stored_runs.catalogue import open_catalogue
 
 FILTERS = ("page=900", "verdict=invalid", "nemesis=kill&version=1.3", "nemesis=pause", "system=raft")
 ADDRESSES = ("/", *(f"/?{given}" for given in (*FILTERS, "system=raft&nemesis=kill")), "/campaigns")

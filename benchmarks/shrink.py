@@ -23,8 +23,8 @@ from mutants import options_of
 
 from splitbrain import Run, simulate
 from splitbrain.harness import options
-from splitbrain.harness.run.replay_artefact import read_artefact
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.replay.artefact import read_artefact
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.raft_impl.mutants import MUTANTS
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
+from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.raft_impl.trace import TraceRecord
 
 MATTERS_TO = {

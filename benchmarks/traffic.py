@@ -21,10 +21,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
 
-from splitbrain.harness.agent.iptables_rules import queue_rules
-from splitbrain.harness.agent.nfqueue import PacketQueue
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.agent.network.nfqueue import PacketQueue
+from splitbrain.harness.agent.network.rules import queue_rules
+from splitbrain.harness.agent.network.shaping import Traffic
+from splitbrain.harness.environments.local import namespaces
 
 OURS, PEER = "127.0.1.2", "127.0.1.1"
 CHAIN = "SB-benchmark"
@@ -171,8 +171,8 @@ def main() -> int:
     parser.add_argument("--datagrams", type=int, default=2000)
     parser.add_argument("--seconds", type=float, default=3.0)
     options = parser.parse_args()
-    if not reexec_in_namespace.is_inside():
-        return reexec_in_namespace.reexecute([sys.executable, *sys.argv])
+    if not namespaces.is_inside():
+        return namespaces.reexecute([sys.executable, *sys.argv])
     result = {
         "machine": {"kernel": platform.release(), "python": platform.python_version()},
         "round_trip_us": round_trips(options.round_trips),

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.api import check, check_versions
     from splitbrain.checkers.budget import Budget
     from splitbrain.checkers.history import Event, History, HistoryError, Operation
-    from splitbrain.checkers.linearizability.explain_info_outcomes import unfinished
+    from splitbrain.checkers.linearizability.indeterminate import unfinished
     from splitbrain.checkers.models import ILLEGAL, Model, ModelError
     from splitbrain.checkers.result import Result, Verdict, merge
     from splitbrain.checkers.violation import Violation
@@ -46,7 +46,7 @@ __all__ = [
 
 _MODULES = {
     "budget": ("Budget",),
-    "linearizability.explain_info_outcomes": ("unfinished",),
+    "linearizability.indeterminate": ("unfinished",),
     "history": ("Event", "History", "HistoryError", "Operation"),
     "api": ("check", "check_versions"),
     "models": ("ILLEGAL", "Model", "ModelError"),

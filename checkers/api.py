@@ -20,22 +20,17 @@ from splitbrain.checkers.budget import (
 )
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
-from splitbrain.checkers.judge_mistyped_replies import TypedCheck
-from splitbrain.checkers.kernels.extension_loader import advise_if_slow
-from splitbrain.checkers.linearizability.check_keys import build_timeout_result, check_keys
+from splitbrain.checkers.kernels.loader import advise_if_slow
 from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.keys import build_timeout_result, check_keys
+from splitbrain.checkers.linearizability.witness import replay
+from splitbrain.checkers.mistyped_replies import TypedCheck
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
-from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey, ReplyTypes
 from splitbrain.checkers.models.hooks import hooks_of
-from splitbrain.checkers.models.normalize_replies import normalize_history
-from splitbrain.checkers.models.property_models import (
-    EVENTUAL,
-    choose_consistency,
-    eventual,
-    is_property_model,
-)
-from splitbrain.checkers.models.validating_wrapper import (
+from splitbrain.checkers.models.properties import EVENTUAL, choose_consistency, eventual, is_property_model
+from splitbrain.checkers.models.replies.normalize import normalize_history
+from splitbrain.checkers.models.replies.types import ReplySurvey, ReplyTypes
+from splitbrain.checkers.models.validation import (
     BuiltInStep,
     UserStep,
     is_built_in,
@@ -289,7 +284,7 @@ def _diagnose_violation(result: Result) -> Result:
     violation = result.violation
     if violation is None or violation.source is None or len(violation.source.history) > MAX_DIAGNOSED_OPERATIONS:
         return result
-    from splitbrain.checkers.anomalies.classify_and_remove import Diagnoser
+    from splitbrain.checkers.anomalies.diagnosis import Diagnoser
 
     with suppress(BudgetExceededError):
         return result.with_violation(Diagnoser(violation.source).diagnose(violation))

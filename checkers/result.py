@@ -7,7 +7,7 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.isolation_result import Isolation, IsolationAnomaly
+from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.violation import Violation
 
 

@@ -9,11 +9,11 @@ from msgspec import UNSET
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_key, format_values, one_line
-from splitbrain.checkers.history.display_times import UNKNOWN_SPAN, TimeFormatter, TimeSpan
 from splitbrain.checkers.history.operation import Key, Operation, Process, Status
+from splitbrain.checkers.history.times import UNKNOWN_SPAN, TimeFormatter, TimeSpan
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import AnomalyName
-from splitbrain.checkers.models.find_mistyped_replies import ReplySurvey
+from splitbrain.checkers.models.replies.types import ReplySurvey
 
 MAX_ROWS = 100  # of a printed counterexample; further rows are omitted from the middle
 

@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 import click
 
-from splitbrain.harness.commands.console.click_from_signature import build_command
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import build_command
 from splitbrain.harness.commands.console.streams import Streams
 from splitbrain.harness.errors import (
     BAD_INPUT,
@@ -38,7 +38,7 @@ COMMANDS = {
     "run": ("run:run_command", "Run one test: a workload under faults, then check the history."),
     "init": ("init:init_command", "Write an adapter, a campaign plan and a CI workflow to start from."),
     "try": ("try_system:try_command", "Smoke-test a system adapter."),
-    "check": ("check:check_command", "Check recorded histories from any source."),
+    "check": ("check.command:check_command", "Check recorded histories from any source."),
     "campaign": ("campaign:campaign_command", "Run every combination of options with many seeds."),
     "runs": ("runs:runs_command", "List the stored runs."),
     "show": ("show:show_command", "Show a stored run or campaign."),
@@ -50,9 +50,9 @@ COMMANDS = {
     "prune": ("prune:prune_command", "Remove old runs by age or total size."),
     "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
     "shrink": ("shrink:shrink_command", "Reduce a failing run to a few faults and operations."),
-    "export": ("export_regression_test:export_command", "Export a run as a pytest regression test."),
+    "export": ("export:export_command", "Export a run as a pytest regression test."),
     "doctor": ("doctor:doctor_command", "Show what this machine can run, and what is missing."),
-    "nemesis": ("list_faults:nemesis_command", "List the faults."),
+    "nemesis": ("nemesis:nemesis_command", "List the faults."),
     "systems": ("listings:systems_command", "List the systems that can be tested."),
     "workloads": ("listings:workloads_command", "List the workloads and their checks."),
     "mutants": ("listings:mutants_command", "List the deliberate bugs available in the built-in Raft."),

@@ -19,14 +19,14 @@ from msgspec.structs import replace
 
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.clock_modes import CLOCKS
-from splitbrain.harness.environments.sim import MUTANTS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts
-from splitbrain.harness.untrusted_files import CodeName, Word
+from splitbrain.harness.untrusted import CodeName, Word
 from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.raft_impl.mutants import MUTANTS
 
 MAX_NODES: Final = 1000
 MAX_WORKERS: Final = 100_000

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import untrusted_files
-from splitbrain.harness.environments.node_names_from_hosts import EXISTING_HOST_ENVIRONMENTS
+from splitbrain.harness import untrusted
+from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.scenario import Scenario, parse_scenario
 from splitbrain.harness.options import OPTIONS, Options, is_omitted
-from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS, user_code_flags
+from splitbrain.harness.replay.command import SENSITIVE_SETTINGS, user_code_flags
 from splitbrain.harness.test import Test
-from splitbrain.harness.untrusted_files import BadRecord
+from splitbrain.harness.untrusted import BadRecord
 
 _STEPS = "steps"
 _MAX_BYTES = 1 << 20
@@ -60,7 +60,7 @@ def refuse_replaced_options(given: Mapping[str, object]) -> None:
 def _read_table(path: Path) -> dict[str, object]:
     """Read a TOML file that the user has named. Raises `UsageError`."""
     try:
-        return tomllib.loads(untrusted_files.read(path, max_bytes=_MAX_BYTES, follow=True).decode())
+        return tomllib.loads(untrusted.read(path, max_bytes=_MAX_BYTES, follow=True).decode())
     except BadRecord as error:
         raise UsageError(f"{error}; give the path of a scenario in TOML") from error
     except (ValueError, RecursionError) as error:  # ValueError includes malformed TOML and UTF-8

@@ -40,13 +40,13 @@ CHECK_STATE = "check.state"
 """Whether a campaign's run has found a violation, in case it cannot save its results; see `run.violation_marker`."""
 
 NODE_FILES = "node-files.json"
-"""The list of the files that real nodes left in their directories; see `run.node_data_cleanup`."""
+"""The list of the files that real nodes left in their directories; see `run.node_files`."""
 
 STATUS_LOG = "status.jsonl"
-"""How each real node was doing over time; see `run.external_interference`."""
+"""How each real node was doing over time; see `run.monitors`."""
 
 PRINTED_LINES = "output.jsonl"
-"""What a simulated program printed, and when, in its node's directory; see `environments.timestamped_output`."""
+"""What a simulated program printed, and when, in its node's directory; see `environments.sim.programs.output`."""
 
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""

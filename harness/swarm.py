@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.packets import PacketsFault
-from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_spec, parse_nemesis
+from splitbrain.harness.nemesis.option import NemesisSpec, format_spec, parse_nemesis
 from splitbrain.harness.options import MAX_SECONDS, MIN_INTERVAL_S
-from splitbrain.harness.untrusted_files import Word
+from splitbrain.harness.untrusted import Word
 
 Settings = Mapping[str, str | int]
 Choices = tuple[str, ...]

@@ -21,9 +21,9 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness import untrusted_files
+from splitbrain.harness import untrusted
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.untrusted_files import BadRecord, Count, Word
+from splitbrain.harness.untrusted import BadRecord, Count, Word
 
 Text = Annotated[str, msgspec.Meta(max_length=10_000)]
 
@@ -288,14 +288,14 @@ def _read_log(path: Path) -> list[AbandonedLog | UnreadableLog]:
 
     If the first line is incomplete, the run had not done anything yet: the file is removed and the list is empty.
     """
-    content = untrusted_files.read(path)
+    content = untrusted.read(path)
     if b"\n" not in content:
         path.unlink(missing_ok=True)
         return []
     lines: list[Line] = []
     for text in content.splitlines():
         try:
-            lines.append(untrusted_files.decode_with(path, text, _decoder))
+            lines.append(untrusted.decode_with(path, text, _decoder))
         except BadRecord:  # the torn last line of a killed writer, whose action had not begun
             break
     if not lines or not isinstance(lines[0], RunEntry):

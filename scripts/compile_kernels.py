@@ -71,13 +71,7 @@ C_FLAGS = (
 sys.modules["splitbrain"] = ModuleType("splitbrain")
 sys.modules["splitbrain"].__path__ = [str(ROOT)]
 
-from splitbrain.checkers.kernels.extension_loader import (  # noqa: E402
-    CHECKERS,
-    PACKAGE,
-    SOURCES,
-    compute_checksum,
-    source_path,
-)
+from splitbrain.checkers.kernels.loader import CHECKERS, PACKAGE, SOURCES, compute_checksum, source_path  # noqa: E402
 
 
 def list_definitions(module: str) -> Iterator[str]:

@@ -20,11 +20,11 @@ from itertools import islice
 import pytest
 from hypothesis import HealthCheck, settings
 
-from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.environments.local.environment import LocalEnvironment
 from support.namespace_session import Namespaced
 from support.waiting import only_builder
 
@@ -142,7 +142,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 
 def _belongs_inside(item: pytest.Item) -> bool:
-    return item.get_closest_marker("local") is not None and not reexec_in_namespace.is_inside()
+    return item.get_closest_marker("local") is not None and not namespaces.is_inside()
 
 
 def _run_inside(item: pytest.Item) -> list[pytest.TestReport]:

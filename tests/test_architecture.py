@@ -20,7 +20,14 @@ from support import ROOT
 PACKAGES = ("raft_impl", "checkers", "harness")
 AGENT = ROOT / "harness" / "agent"
 SIMULATOR = ROOT / "harness" / "environments" / "sim"
-VIRTUAL_KERNEL = ROOT / "harness" / "environments" / "sim_programs" / "virtual_kernel"
+RAFT_TUNING = ROOT / "harness" / "systems" / "builtin" / "raft_tuning.py"
+RAFT_USERS = {
+    *(SIMULATOR / "raft").glob("*.py"),
+    *(ROOT / "harness" / name for name in ("systems/builtin/raft.py", "options.py", "commands/listings.py")),
+    RAFT_TUNING,
+}
+"""The files of the harness that may import `raft_impl`: its simulator, its adapter, and those that list its mutants."""
+VIRTUAL_KERNEL = SIMULATOR / "programs" / "virtual_kernel"
 ENTRANCE = ROOT / "src" / "splitbrain"
 """The one importable name. It has symlinks to the packages, whose files are read where they are."""
 FILES = [
@@ -41,34 +48,24 @@ PURE = [
         ROOT / "raft_impl" / "storage" / f"{name}.py"
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
-    *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate_bound", "failure_signature")),
-    *(
-        ROOT / "harness" / "shrink" / f"{name}.py"
-        for name in ("smaller_variants", "random_candidates", "search", "program_search")
-    ),
-    *(
-        ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py"
-        for name in ("candidate", "initial_candidates", "search")
-    ),
+    *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate", "signature")),
+    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("variants", "candidates", "search", "programs")),
+    *(ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py" for name in ("candidate", "causes", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
-    *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("cell_and_job_types", "row")),
+    *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("jobs", "row")),
     *(
         ROOT / "harness" / "campaign" / f"{name}.py"
-        for name in (
-            "expand_plan",
-            "gate",
-            "performance_thresholds",
-            "compare",
-            "failure_groups",
-        )
+        for name in ("plan/expand", "plan/thresholds", "gate/decision", "gate/compare", "gate/failures")
     ),
     *(ROOT / "harness" / "nemesis").rglob("*.py"),
-    *(ROOT / "harness" / "environments" / "sim").glob("*.py"),
-    *(AGENT / f"{name}.py" for name in ("traffic_shaping_model", "iptables_rules")),
+    *SIMULATOR.glob("*.py"),
+    *(SIMULATOR / "raft").glob("*.py"),
+    RAFT_TUNING,
+    *(AGENT / "network" / f"{name}.py" for name in ("shaping", "rules")),
     *(
         path
         for path in (ROOT / "checkers").rglob("*.py")
-        if path.name not in ("budget.py", "transition_table_cache.py", "open_file.py", "timestamp_parser.py")
+        if path.name not in ("budget.py", "cache.py", "files.py", "timestamps.py")
     ),
 ]
 """Files that neither wait, nor send, nor read a clock: what they do follows from their arguments."""
@@ -79,7 +76,7 @@ GLOBAL_RANDOM = {"random", "randrange", "randint", "choice", "choices", "shuffle
 IDENTITY = {"id", "hash"}
 """Functions whose results differ from one process to the next."""
 HARMLESS = {
-    "checkers/history/hashable_values.py": "hash(value) only asks whether the value has one",
+    "checkers/history/values.py": "hash(value) only asks whether the value has one",
     "checkers/linearizability/counterexample/minimize.py": "id(group) is a key of a dict in insertion order",
 }
 
@@ -155,7 +152,7 @@ def functions() -> list[tuple[str, int]]:
 def forbidden_packages(path: Path) -> set[str]:
     package = path.relative_to(ROOT).parts[0]
     if package == "harness":
-        return set() if SIMULATOR in path.parents else {"raft_impl"}
+        return set() if path in RAFT_USERS else {"raft_impl"}
     return {"raft_impl": {"checkers", "harness"}, "checkers": {"raft_impl", "harness"}}.get(package, set())
 
 
@@ -229,7 +226,7 @@ def test_the_folders_of_the_checkers_are_layers():
 
 
 def test_the_runner_imports_no_built_in_system_and_no_simulator():
-    specific = ("splitbrain.harness.systems.raft", "splitbrain.harness.environments.sim")
+    specific = ("splitbrain.harness.systems.builtin.raft", "splitbrain.harness.environments.sim")
     assert [name for name in module_graph()["splitbrain.harness.run.runner"] if name.startswith(specific)] == []
 
 
@@ -245,16 +242,16 @@ def test_only_the_dispatcher_compares_the_name_of_an_engine():
     assert wrong == []
 
 
-@pytest.mark.parametrize("module", ["runner", "build_replay_test"])
+@pytest.mark.parametrize("module", ["run.runner", "replay.artefact"])
 def test_one_run_knows_nothing_of_campaigns(module):
-    needed = nx.descendants(module_graph(), f"splitbrain.harness.run.{module}")
+    needed = nx.descendants(module_graph(), f"splitbrain.harness.{module}")
     assert not [name for name in needed if name.startswith("splitbrain.harness.campaign")]
 
 
 @pytest.mark.parametrize("pure", ["generator", "generator.interpreter", "nemesis.grudges", "nemesis.targets"])
 def test_what_decides_who_acts_when_knows_no_environment(pure):
     needed = nx.descendants(module_graph(), f"splitbrain.harness.{pure}")
-    real = {"docker", "local", "ssh", "reexec_in_namespace", "asyncio_runtime", "sim"}
+    real = {"docker", "local", "ssh", "real", "sim"}
     assert not [module for module in needed if set(module.split(".")) & real]
 
 

@@ -7,13 +7,13 @@ import zipfile
 
 import pytest
 
-from splitbrain.checkers.kernels.extension_loader import SOURCES, find_uncompiled
+from splitbrain.checkers.kernels.loader import SOURCES, find_uncompiled
 from support import ROOT
 
 pytest.importorskip("hatchling", reason="builds the wheel")
 pytestmark = pytest.mark.slow
 
-REPORT = "from splitbrain.checkers.kernels import compilation_status as s; print(s.__file__, *s.find_uncompiled())"
+REPORT = "from splitbrain.checkers.kernels import loader as s; print(s.__file__, *s.find_uncompiled())"
 
 
 def build(directory, **variables):

@@ -23,13 +23,13 @@ from markdown_it import MarkdownIt
 from splitbrain.checkers.linearizability.dispatch import ENGINES_IN_ORDER, WING_GONG
 from splitbrain.checkers.models import MODELS
 from splitbrain.harness.campaign import directory as campaign
-from splitbrain.harness.campaign import known_failures
+from splitbrain.harness.campaign.gate import baseline
 from splitbrain.harness.cli import COMMANDS, build_application
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.replay import artefact
 from splitbrain.harness.report.page.document import CHARTS
-from splitbrain.harness.run import replay_artefact
-from splitbrain.harness.stored_runs import sqlite_index as catalogue
+from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.storage import records
@@ -302,9 +302,9 @@ def test_whatever_is_built_in_has_a_row(document, head):
 
 
 FORMATS = {
-    "artefact": replay_artefact.FORMAT,
+    "artefact": artefact.FORMAT,
     "campaign": campaign.SCHEMA,
-    "baseline": known_failures.SCHEMA,
+    "baseline": baseline.SCHEMA,
     "catalogue": catalogue.SCHEMA,
     "Raft log": records.FORMAT,
 }

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from support import ROOT
 
 NO_ENGINE = {"DOCKER_HOST": "unix:///nowhere/docker.sock"}
@@ -46,15 +46,15 @@ def test_without_a_required_engine_container_tests_fail() -> None:
 LOCAL_TEST = """
 import os
 import pytest
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 
 def test_before():
-    assert not reexec_in_namespace.is_inside()
+    assert not namespaces.is_inside()
 
 @pytest.mark.local
 @pytest.mark.parametrize("what", ["fail", "skip", "die", "pass"])
 def test_inside(what):
-    assert reexec_in_namespace.is_inside()
+    assert namespaces.is_inside()
     if what == "skip":
         pytest.skip("for a good reason")
     if what == "die":
@@ -62,13 +62,13 @@ def test_inside(what):
     assert what == "pass"
 
 def test_after():
-    assert not reexec_in_namespace.is_inside()
+    assert not namespaces.is_inside()
 """
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(
-    reexec_in_namespace.why_unavailable() is not None or reexec_in_namespace.is_inside(),
+    namespaces.why_unavailable() is not None or namespaces.is_inside(),
     reason="no namespace can be had here",
 )
 def test_results_from_inside_the_namespace_are_reported_outside(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.local.environment import LocalEnvironment
 from support import ROOT
 
 BLOCK = re.compile(r"(?P<prose>.*?)^```(?P<language>\w+)\n(?P<code>.*?)^```", re.MULTILINE | re.DOTALL)

@@ -21,9 +21,9 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.models.collection_helpers import Observation, Update, as_elements, find_stale_observations
 from splitbrain.checkers.models.counter import reports_total
-from splitbrain.checkers.models.registers import cell_access, value_after
+from splitbrain.checkers.models.hints import Observation, Update, as_elements, find_stale_observations
+from splitbrain.checkers.models.register import cell_access, value_after
 
 LAG_MARGIN = 2
 """The longest lag in a history is only a sample, so a stale read may be somewhat further behind."""

@@ -53,7 +53,7 @@ def detect_format(lines: Iterator[bytes], source: str, f: str = "f") -> tuple[Fo
             bytes_left -= len(line)
             if _is_log_line(line):
                 return "jepsen-log", consumed
-        from splitbrain.checkers.formats.csv_rows import detect_delimiter
+        from splitbrain.checkers.formats.csv import detect_delimiter
 
         if any(detect_delimiter(line, f) for line in consumed[:MAX_HEADER_LINE]):
             return "csv", consumed
@@ -89,8 +89,8 @@ def _match_format(start: bytes) -> Format | None:
         return "json" if start.split(b"\n", 1)[0].strip() == b"{" else "jsonl"
     if start.startswith(b"[") and re.match(JSON_MEMBER, start[1:].lstrip()):
         return "json"
-    from splitbrain.checkers.formats.jepsen_log import LOG_PREFIX
-    from splitbrain.checkers.formats.jepsen_operation_lines import OPERATION
+    from splitbrain.checkers.formats.jepsen.log import LOG_PREFIX
+    from splitbrain.checkers.formats.jepsen.text import OPERATION
 
     if re.match(OPERATION, start[:200].decode(errors="replace")):
         return "history-txt"
@@ -103,8 +103,8 @@ def _is_log_line(line: bytes) -> bool:
     """Return whether the line is an operation in a Jepsen log, or any entry of a JSON log."""
     if line.startswith(b"{"):
         return all(name in line for name in JSON_LOG_FIELDS)
-    from splitbrain.checkers.formats.jepsen_log import LOG_PREFIX
-    from splitbrain.checkers.formats.jepsen_operation_lines import OPERATION
+    from splitbrain.checkers.formats.jepsen.log import LOG_PREFIX
+    from splitbrain.checkers.formats.jepsen.text import OPERATION
 
     text = line[:400].decode(errors="replace")
     head = re.match(LOG_PREFIX, text)

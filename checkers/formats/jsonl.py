@@ -9,13 +9,13 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.event_batches import Batch
-from splitbrain.checkers.formats.fields_to_events import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
-from splitbrain.checkers.formats.multiline_json import decode_object
-from splitbrain.checkers.formats.open_file import count_lines, open_binary
+from splitbrain.checkers.formats.batches import Batch
+from splitbrain.checkers.formats.files import count_lines, open_binary
+from splitbrain.checkers.formats.json import decode_object
+from splitbrain.checkers.formats.mapping.fields import MAX_IGNORED_FIELDS, NATIVE_FIELDS, FieldMapper
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
+from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.operation import MISSING, Event, HistoryError
 
 TruncatedTail = Literal["error", "drop"]

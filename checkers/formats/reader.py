@@ -12,14 +12,16 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget, Meter, interruptible, interruptible_by
-from splitbrain.checkers.formats import (
-    ambiguous_fields,
-    independent_keys,
-    jepsen_txn_and_versions,
-    jsonl,
-    multiline_json,
-)
-from splitbrain.checkers.formats.conventions import (
+from splitbrain.checkers.formats import json, jsonl
+from splitbrain.checkers.formats.batches import Batch, NumberedEvents, flatten, merge_small, singly
+from splitbrain.checkers.formats.csv import NumberCells
+from splitbrain.checkers.formats.detect import Format, detect_format
+from splitbrain.checkers.formats.files import LineReader, PipeCopy, open_binary, resolve_history_path
+from splitbrain.checkers.formats.jepsen import independent
+from splitbrain.checkers.formats.jepsen.independent import Keyed
+from splitbrain.checkers.formats.jepsen.values import add_invocations, choose_unpacker, completes_transaction
+from splitbrain.checkers.formats.mapping import ambiguity
+from splitbrain.checkers.formats.mapping.conventions import (
     DEFAULT_CONVENTIONS,
     FAILED_CAS_BY_FORMAT,
     Conventions,
@@ -27,18 +29,13 @@ from splitbrain.checkers.formats.conventions import (
     apply_conventions,
     is_native,
 )
-from splitbrain.checkers.formats.csv_rows import NumberCells
-from splitbrain.checkers.formats.detect import Format, detect_format
-from splitbrain.checkers.formats.event_batches import Batch, NumberedEvents, flatten, merge_small, singly
-from splitbrain.checkers.formats.fields_to_events import FieldMapper
-from splitbrain.checkers.formats.independent_keys import Keyed
-from splitbrain.checkers.formats.open_file import LineReader, PipeCopy, open_binary, resolve_history_path
+from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
-from splitbrain.checkers.history.time_sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
-from splitbrain.checkers.history.timestamp_parser import add_time_zone
+from splitbrain.checkers.history.sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
+from splitbrain.checkers.history.timestamps import add_time_zone
 from splitbrain.checkers.models.transactions import has_appends
 
 MAX_EVENTS_BEFORE_CALL = 2000  # if these are all completions, the file is taken to have no invocations
@@ -136,21 +133,21 @@ def _load(
     recording.replies_have_keys = fields.calls.has_late_keys
     fields.require_complete(len(recording))
     if conventions.strict:
-        ambiguous_fields.require_all_explained(fields)
+        ambiguity.require_all_explained(fields)
     order: Order = "time" if fields.are_operations else conventions.order
     with interruptible_by(meter or Meter(Budget())):
         loaded = _order_events(recording, form, keyed, order)
         truncation = _describe_dropped_line(fields, loaded.history, order)
-    ambiguous_fields.require_values(fields, loaded.history)
+    ambiguity.require_values(fields, loaded.history)
     return replace(
         loaded,
-        fields=ambiguous_fields.describe_mapping(fields),
-        ambiguity_if_invalid=ambiguous_fields.find_ambiguity(fields) or truncation,
-        token_ambiguity=ambiguous_fields.find_token_ambiguity(fields, loaded.history),
+        fields=ambiguity.describe_mapping(fields),
+        ambiguity_if_invalid=ambiguity.find_ambiguity(fields) or truncation,
+        token_ambiguity=ambiguity.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
         ignored=tuple(fields.ignored),
-        possible_keys=ambiguous_fields.list_possible_keys(fields),
-        possible_result=ambiguous_fields.find_possible_result(fields),
+        possible_keys=ambiguity.list_possible_keys(fields),
+        possible_result=ambiguity.find_possible_result(fields),
         field_names=fields.names,
         ambiguous_number=numbers.first_ambiguous if conventions.numbers == "auto" else None,
         unterminated_cas_line=fields.unterminated_cas_line if conventions.failed_cas == "auto" else 0,
@@ -189,24 +186,23 @@ def _add_batches(
     if form not in TEXT_FORMATS:  # Jepsen always writes invocations there
         batches = _supply_invocations(recording, batches)
     peeked: list[Batch] = []
-    sample, _ = independent_keys.peek_sample(flatten(_tee_batches(batches, peeked)))
+    sample, _ = independent.peek_sample(flatten(_tee_batches(batches, peeked)))
     batches = chain(peeked, batches)
     if keyed == "yes" or (
-        keyed == "auto"
-        and (jepsen_txn_and_versions.choose_unpacker(sample, source) or independent_keys.is_keyed(sample, source))
+        keyed == "auto" and (choose_unpacker(sample, source) or independent.is_keyed(sample, source))
     ):
         is_split, unpacked = _unpack_values(flatten(batches), source, keyed)
         batches = merge_small(singly(unpacked))
-    elif len(sample) > independent_keys.SAMPLE_INVOCATIONS and any(event.f == "poll" for _, event in sample):
-        from splitbrain.checkers.history.columnar.lazy_json import UnfrozenTable
+    elif len(sample) > independent.SAMPLE_INVOCATIONS and any(event.f == "poll" for _, event in sample):
+        from splitbrain.checkers.history.columnar.lazy_tables import UnfrozenTable
 
         recording.table = UnfrozenTable(source, recording.table.limits)  # the model log rejects a [key value] itself
     elif keyed == "auto":
-        batches = independent_keys.require_unkeyed_batches(batches, source)
+        batches = independent.require_unkeyed_batches(batches, source)
         if conventions.nil_read == "value" and _is_long_list_append(sample):
             _store_values_as_text(recording, form, fields)
     if conventions.empty is not None:
-        from splitbrain.checkers.formats.empty_marker import EmptyMarker
+        from splitbrain.checkers.formats.mapping.empty_marker import EmptyMarker
 
         batches = map(EmptyMarker(conventions.empty, source).translate, batches)
     for lines, batch in batches:
@@ -223,13 +219,13 @@ def _supply_invocations(recording: Recording, batches: Iterator[Batch]) -> Itera
     peeked: list[Batch] = []
     events = (event for _, event in flatten(_tee_batches(batches, peeked)) if event.process != NEMESIS)
     first = next(events, None)
-    is_completion = first is not None and jepsen_txn_and_versions.completes_transaction(first)
+    is_completion = first is not None and completes_transaction(first)
     has_calls = not is_completion or any(event.type == "invoke" for event in islice(events, MAX_EVENTS_BEFORE_CALL))
     batches = chain(peeked, batches)
     if has_calls:
         return batches
     recording.calls_inferred = True
-    return (jepsen_txn_and_versions.add_invocations(batch, recording.source) for batch in batches)
+    return (add_invocations(batch, recording.source) for batch in batches)
 
 
 def _drop_nemesis(batch: Batch) -> Batch:
@@ -242,18 +238,18 @@ def _drop_nemesis(batch: Batch) -> Batch:
 def _store_values_as_text(recording: Recording, form: Format, fields: FieldMapper) -> None:
     """Let the parser leave transactions undecoded, if the format allows that, and give the recording a table for it."""
     if form == "jsonl":
-        from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
+        from splitbrain.checkers.history.columnar.lazy_tables import LazyJsonTable
 
         recording.table, fields.raw_values = LazyJsonTable(recording.source, recording.table.limits), True
     elif form in JEPSEN_FORMATS:
-        from splitbrain.checkers.formats.lazy_edn_table import LazyEdnTable
+        from splitbrain.checkers.formats.edn.table import LazyEdnTable
 
         recording.table, fields.raw_values = LazyEdnTable(recording.source, recording.table.limits), True
 
 
 def _is_long_list_append(sample: Sequence[tuple[int, Event]]) -> bool:
     """Return whether a history that begins with `sample` should keep its values as text."""
-    return len(sample) > independent_keys.SAMPLE_INVOCATIONS and has_appends(event.value for _, event in sample)
+    return len(sample) > independent.SAMPLE_INVOCATIONS and has_appends(event.value for _, event in sample)
 
 
 def _tee_batches(batches: Iterator[Batch], peeked: list[Batch]) -> Iterator[Batch]:
@@ -266,13 +262,13 @@ def _tee_batches(batches: Iterator[Batch], peeked: list[Batch]) -> Iterator[Batc
 def _unpack_values(events: NumberedEvents, source: str, keyed: Keyed) -> tuple[bool, NumberedEvents]:
     """Return whether values were [key value] pairs, and the events with keys, versions and transactions taken apart."""
     is_split = False
-    sample, events = independent_keys.peek_sample(events)
-    unpack = jepsen_txn_and_versions.choose_unpacker(sample, source) if keyed == "auto" else None
+    sample, events = independent.peek_sample(events)
+    unpack = choose_unpacker(sample, source) if keyed == "auto" else None
     if unpack is None:
-        is_split, events = independent_keys.split_keys(events, source, keyed)
+        is_split, events = independent.split_keys(events, source, keyed)
     if is_split:
-        sample, events = independent_keys.peek_sample(events)
-        unpack = jepsen_txn_and_versions.choose_unpacker(sample, source)
+        sample, events = independent.peek_sample(events)
+        unpack = choose_unpacker(sample, source)
     return is_split, events if unpack is None else unpack(pair for pair in events if pair[1].process != NEMESIS)
 
 
@@ -312,24 +308,26 @@ def _parse(
     if form == "jsonl":
         return jsonl.parse_batches(blocks, fields, tail, limits)
     if form == "json":
-        return merge_small(singly(multiline_json.parse_events(lines, fields, limits)))
+        return merge_small(singly(json.parse_events(lines, fields, limits)))
     if form == "csv":
-        from splitbrain.checkers.formats import csv_rows
+        from splitbrain.checkers.formats import csv
 
-        return merge_small(singly(csv_rows.parse_events(lines, fields, limits, numbers)))
-    from splitbrain.checkers.formats import edn_fast_path, jepsen_edn, jepsen_log, jepsen_operation_lines, log_fast_path
-    from splitbrain.checkers.formats.kernels import edn_values
+        return merge_small(singly(csv.parse_events(lines, fields, limits, numbers)))
+    from splitbrain.checkers.formats.edn import fast_path
+    from splitbrain.checkers.formats.edn.kernels import values
+    from splitbrain.checkers.formats.jepsen import edn, log, text
+    from splitbrain.checkers.formats.jepsen.fast_path import parse_batches, parse_each_line
 
-    allows_fast_path = limits.nesting >= edn_values.MAX_DEPTH
+    allows_fast_path = limits.nesting >= values.MAX_DEPTH
     if form == "edn":
         if allows_fast_path and not fields.must_see_every_record:
-            return merge_small(edn_fast_path.parse_batches(blocks, fields, limits))
-        return merge_small(singly(jepsen_edn.parse_events(lines, fields.source, limits, fields)))
+            return merge_small(fast_path.parse_batches(blocks, fields, limits))
+        return merge_small(singly(edn.parse_events(lines, fields.source, limits, fields)))
     parser = (
-        jepsen_operation_lines.HistoryTxtParser(fields.source, tail, limits)
+        text.HistoryTxtParser(fields.source, tail, limits)
         if form == "history-txt"
-        else jepsen_log.LogParser(fields.source, tail, limits, fields)
+        else log.LogParser(fields.source, tail, limits, fields)
     )
     if allows_fast_path:
-        return merge_small(log_fast_path.parse_batches(blocks, parser, fields))
-    return merge_small(singly(log_fast_path.parse_each_line(lines, parser)))
+        return merge_small(parse_batches(blocks, parser, fields))
+    return merge_small(singly(parse_each_line(lines, parser)))

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.hashable_values import FrozenList
+from splitbrain.checkers.history.values import FrozenList
 
 MAX_STRING_LENGTH = 60
 MAX_ITEMS = 8

@@ -3,7 +3,7 @@
 Every call and return has a distinct rank, and only ranks are compared: `a` precedes `b` if and only if `a.return_rank <
 b.call_rank`. Events are ranked in the order in which they were recorded: by line, or by `index` if every event has one.
 Their times are ignored, since workers often read the clock before they append to the log; see
-`checkers.history.time_sorting` for the exceptions. Operations given as intervals are ranked by time. Intervals are
+`checkers.history.sorting` for the exceptions. Operations given as intervals are ranked by time. Intervals are
 closed: at equal times, calls come before returns.
 
 Operations that a caller built are given as time intervals. Intervals are closed: operations that share an endpoint are
@@ -23,7 +23,7 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.bulk_array_helpers import group_by_key
+from splitbrain.checkers.history.columnar.arrays import group_by_key
 from splitbrain.checkers.history.columnar.columns import (
     Columns,
     LazyOperations,
@@ -32,10 +32,9 @@ from splitbrain.checkers.history.columnar.columns import (
     select_operations,
 )
 from splitbrain.checkers.history.columnar.events import Pairs, Recording
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.history.columnar.value_table import nesting_depth
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
-from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, freeze
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.columnar.values import nesting_depth
+from splitbrain.checkers.history.limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.operation import (
     NEVER,
     STATUSES,
@@ -45,6 +44,7 @@ from splitbrain.checkers.history.operation import (
     Operation,
     is_mismatch,
 )
+from splitbrain.checkers.history.values import PLAIN, NotAValueError, freeze
 
 if TYPE_CHECKING:
     Integers = array[int]

@@ -10,7 +10,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.history.display import format_argument, format_outcome, one_line
-from splitbrain.checkers.history.hashable_values import PLAIN, exact_key
+from splitbrain.checkers.history.values import PLAIN, exact_key
 
 NEMESIS: Final = "nemesis"
 """The process, and the thread, that injects faults."""

@@ -5,10 +5,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import BudgetExceededError
-from splitbrain.checkers.formats.open_file import PipeTooLongError
+from splitbrain.checkers.formats.files import PipeTooLongError
 from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history import HistoryError
-from splitbrain.checkers.inference.check_with_inference import ModelCheck
+from splitbrain.checkers.inference.check import ModelCheck
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Verdict
 

@@ -4,10 +4,10 @@ from itertools import pairwise, takewhile
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model
-from splitbrain.checkers.models.in_place_steps import make_in_place_step
-from splitbrain.checkers.models.queues_and_stack import QUEUES
+from splitbrain.checkers.models.in_place import make_in_place_step
+from splitbrain.checkers.models.queue import QUEUES
 
 NAME = "walk"
 

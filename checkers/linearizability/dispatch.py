@@ -1,6 +1,6 @@
 """The engines, and the order in which they are tried. Only this module chooses an engine by name.
 
-Each engine has one entry point, which returns a decision, or None if it cannot decide. `verify_decisions`
+Each engine has one entry point, which returns a decision, or None if it cannot decide. `confirmation`
 verifies all of them. The larger engines are imported on first use, so that a small check starts fast.
 """
 
@@ -12,21 +12,19 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.bulk_array_helpers import (
-    gather,
-)
+from splitbrain.checkers.history.columnar.arrays import gather
 from splitbrain.checkers.history.columnar.columns import materialize_if_short
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.kernels.extension_loader import is_compiled
+from splitbrain.checkers.kernels.loader import is_compiled
 from splitbrain.checkers.linearizability import completion_order as completion_order
-from splitbrain.checkers.linearizability import witness_replay
-from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision
-from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer, is_highly_concurrent
+from splitbrain.checkers.linearizability import witness
+from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.prechecks import reject_by_parts, reject_by_rules
 from splitbrain.checkers.linearizability.register import zones
-from splitbrain.checkers.linearizability.relevant_operations import find_relevant_indexes
+from splitbrain.checkers.linearizability.register.greedy import GreedyLinearizer, is_highly_concurrent
+from splitbrain.checkers.linearizability.relevance import find_relevant_indexes
 from splitbrain.checkers.models import Model, ModelError, NotApplicableError
-from splitbrain.checkers.models.queues_and_stack import QUEUES
+from splitbrain.checkers.models.queue import QUEUES
 
 MAX_STEPS_PER_PART = 5_000
 GREEDY_STEPS_PER_OPERATION = 200
@@ -60,9 +58,9 @@ def _run_sequential(problem: Problem) -> Decision | None:
 
 def _run_versions(problem: Problem) -> Decision | None:
     """Decide a register history from the versions in its replies, or return None if they do not suffice."""
-    from splitbrain.checkers.linearizability.register import reported_versions
+    from splitbrain.checkers.linearizability.register import versions
 
-    return _decide_on_relevant(problem, lambda operations: reported_versions.decide(operations, problem.model))
+    return _decide_on_relevant(problem, lambda operations: versions.decide(operations, problem.model))
 
 
 def _run_register(problem: Problem) -> Decision | None:
@@ -88,7 +86,7 @@ def _run_likely_order(problem: Problem) -> Decision | None:
         assert model.likely_order is not None, "the engine applies"
         operations = list(relevant)
         order = model.likely_order(operations) if meter.read_clock() else None
-        if order is None or witness_replay.replay(order, operations, model, meter.part()) is not None:
+        if order is None or witness.replay(order, operations, model, meter.part()) is not None:
             return None
         index_of = {op.call_rank: index for index, op in enumerate(interruptible(operations))}
         indexes = [index_of[op.call_rank] for op in interruptible(order)]

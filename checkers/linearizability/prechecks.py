@@ -4,7 +4,7 @@
 - An operation may be illegal in every reachable state.
 - A part of the history may not be linearizable. Parts are made by deletions that preserve linearizability: each
   projection of the state, and each segment between two blind writes at which the history can be cut (see
-  `trim_before_blind_write`).
+  `blind_writes`).
 
 The work is bounded, so that it is small compared with a hard search. Long histories are left to the search.
 """
@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator
 from splitbrain.checkers.budget import Meter, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.columns import Columns
-from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.trim_before_blind_write import cut_at, find_cut_points
+from splitbrain.checkers.history.values import exact_key
+from splitbrain.checkers.linearizability.blind_writes import cut_at, find_cut_points
+from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model
 
 RULES, PARTS = "rules", "parts"

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter, estimate_size, interruptible
-from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import NEVER, Operation, kind_key
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.history.values import exact_key
+from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model, State
 
 if TYPE_CHECKING:

@@ -9,13 +9,13 @@ from splitbrain.checkers.models.counter import counter
 from splitbrain.checkers.models.guess import guess
 from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.kv import kv, kv_unsplit
-from splitbrain.checkers.models.locks import fenced_lock, lock, mutex, reentrant_lock
+from splitbrain.checkers.models.lock import fenced_lock, lock, mutex, reentrant_lock
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, NotApplicableError, State, Step
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
-from splitbrain.checkers.models.property_models import EVENTUAL, is_property_model, log, total_queue
-from splitbrain.checkers.models.queues_and_stack import priority_queue, queue, stack, unordered_queue
-from splitbrain.checkers.models.registers import (
+from splitbrain.checkers.models.properties import EVENTUAL, is_property_model, log, total_queue
+from splitbrain.checkers.models.queue import priority_queue, queue, stack, unordered_queue
+from splitbrain.checkers.models.register import (
     cas_argument,
     cas_register,
     may_be_counts,
@@ -24,7 +24,7 @@ from splitbrain.checkers.models.registers import (
     saw_mismatch,
     versioned_register,
 )
-from splitbrain.checkers.models.sets import set_model
+from splitbrain.checkers.models.set import set_model
 from splitbrain.checkers.models.transactions import list_append, rw_register
 from splitbrain.checkers.models.unique_ids import unique_ids
 

@@ -14,7 +14,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.collection_helpers import FindAnomaly
+from splitbrain.checkers.models.hints import FindAnomaly
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
 from splitbrain.checkers.models.multi_register import are_pairs

@@ -10,13 +10,13 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.models.collection_helpers import FindAnomaly
+from splitbrain.checkers.history.values import PLAIN
+from splitbrain.checkers.models.hints import FindAnomaly
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
-from splitbrain.checkers.models.normalize_replies import normalize_replies
-from splitbrain.checkers.models.property_models import FINAL_READ
+from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.checkers.models.replies.normalize import normalize_replies
 from splitbrain.checkers.models.schema import NULL, NUMBER, Schema
 
 

@@ -10,15 +10,15 @@ from itertools import islice
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import READ_OPERATIONS
-from splitbrain.checkers.history.hashable_values import Boolean, Map
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.locks import parse_token
+from splitbrain.checkers.history.values import Boolean, Map
+from splitbrain.checkers.models.lock import parse_token
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
-from splitbrain.checkers.models.normalize_replies import DELETES, find_synonyms
-from splitbrain.checkers.models.property_models import BROADCAST, FINAL_READ, LOG, LOG_OPERATIONS
+from splitbrain.checkers.models.properties import BROADCAST, FINAL_READ, LOG, LOG_OPERATIONS
+from splitbrain.checkers.models.replies.normalize import DELETES, find_synonyms
 from splitbrain.checkers.models.schema import NULL, type_of
 from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
 

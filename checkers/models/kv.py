@@ -8,9 +8,9 @@ from itertools import pairwise
 from operator import attrgetter
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.hashable_values import UNSEEN
 from splitbrain.checkers.history.operation import Key, Operation
-from splitbrain.checkers.models.collection_helpers import Observation, Update, stale_read_finder
+from splitbrain.checkers.history.values import UNSEEN
+from splitbrain.checkers.models.hints import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Predicate, Projections, State, freeze_initial
 
 GETS, PUTS, APPENDS = frozenset({"get"}), frozenset({"put"}), frozenset({"append"})

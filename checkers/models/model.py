@@ -16,8 +16,8 @@ from functools import wraps
 from typing import Any, Final, NamedTuple
 from warnings import warn
 
-from splitbrain.checkers.history.hashable_values import NotAValueError, freeze
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.values import NotAValueError, freeze
 
 Predicate = Callable[[Operation], bool]
 State = Hashable
@@ -196,7 +196,7 @@ class Model(Hints):
     not set it yourself.
     """
     _original: "Model | None" = field(default=None, kw_only=True, compare=False, repr=False)
-    """The model as first constructed. `dataclasses.replace` copies this field, which lets `validating_wrapper`
+    """The model as first constructed. `dataclasses.replace` copies this field, which lets `validation`
     detect inherited hints that may not hold for the modified model.
     """
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.collection_helpers import Observation, Update, stale_read_finder
+from splitbrain.checkers.models.hints import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import (
     ILLEGAL,
@@ -28,7 +28,7 @@ from splitbrain.checkers.models.model import (
     State,
     freeze_initial,
 )
-from splitbrain.checkers.models.registers import cas_register
+from splitbrain.checkers.models.register import cas_register
 from splitbrain.checkers.models.schema import LIST, MAP, NULL, Field, Schema
 from splitbrain.checkers.models.transactions import forget_reads
 

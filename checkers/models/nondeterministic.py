@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterable
 from typing import Any, NoReturn
 
-from splitbrain.checkers.history.hashable_values import exact_key
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.custom_model_mistakes import MisuseError, find_misuse, suggest_hashable
+from splitbrain.checkers.history.values import exact_key
+from splitbrain.checkers.models.mistakes import MisuseError, find_misuse, suggest_hashable
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, validate_names
 
 Steps = Callable[[Any, Operation], Iterable[State]]
@@ -45,7 +45,7 @@ class SubsetStep:
     """The step from one set of states to the next."""
 
     calls_user_code = True
-    """Marks this callable as running user code; see `validating_wrapper.is_built_in`."""
+    """Marks this callable as running user code; see `validation.is_built_in`."""
 
     def __init__(self, steps: Steps, start: Iterable[State]) -> None:
         self.steps = steps

@@ -1,4 +1,4 @@
-"""The types of values, and where in its operations a data type has values. `find_mistyped_replies` compares them."""
+"""The types of values, and where in its operations a data type has values. `replies.types` compares them."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from numbers import Number
@@ -6,7 +6,7 @@ from typing import Any, ClassVar, NamedTuple
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.display import UPDATES
-from splitbrain.checkers.history.hashable_values import Boolean
+from splitbrain.checkers.history.values import Boolean
 
 NULL, NUMBER, STRING, BYTES, LIST, MAP = "null", "a number", "a string", "bytes", "a list", "a map"
 TYPE_NAMES: tuple[tuple[tuple[type, ...], str], ...] = (

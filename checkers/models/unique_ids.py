@@ -4,7 +4,7 @@ from collections.abc import Hashable, Sequence
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.collection_helpers import as_items
+from splitbrain.checkers.models.hints import as_items
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, State, freeze_initial
 
 

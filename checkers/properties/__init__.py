@@ -1,1 +1,1 @@
-"""Checkers of the properties that `models.property_models` promise. They read the history instead of searching it."""
+"""Checkers of the properties that `models.properties` promise. They read the history instead of searching it."""

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_key, one_line
-from splitbrain.checkers.history.display_times import TimeSpan
+from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.properties import eventual_consistency, log, total_queue
+from splitbrain.checkers.properties import eventual, log, total_queue
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
@@ -33,11 +33,11 @@ _CHECKERS = {
         "every acknowledged record was polled, none was duplicated, skipped or reordered, and no offsets conflict",
     ),
     "eventual-set": _Checker(
-        eventual_consistency.find_set_violations,
+        eventual.find_set_violations,
         "the final reads have every acknowledged element; earlier reads were not checked",
     ),
     "eventual-counter": _Checker(
-        eventual_consistency.find_counter_violations,
+        eventual.find_counter_violations,
         "the final reads count every acknowledged addition once; earlier reads were not checked",
     ),
 }
@@ -53,7 +53,7 @@ class PropertyViolation(Violation):
 
 
 def check_properties(history: History, model: Model, all_keys: bool) -> Result:
-    """Return the result for a model of `property_models`. Stops at the first invalid key unless `all_keys`.
+    """Return the result for a model of `properties`. Stops at the first invalid key unless `all_keys`.
 
     Raises ModelError for a malformed operation, and BudgetExceededError.
     """

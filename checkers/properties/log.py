@@ -19,12 +19,12 @@ from msgspec import Struct
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, History, Key
-from splitbrain.checkers.history.columnar.bulk_array_helpers import gather
-from splitbrain.checkers.history.columnar.lazy_json import UnfrozenTable
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations, iter_outlines
+from splitbrain.checkers.history.columnar.arrays import gather
+from splitbrain.checkers.history.columnar.lazy_tables import UnfrozenTable
+from splitbrain.checkers.history.columnar.operations import RecordedOperations, iter_outlines
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.history.hashable_values import PLAIN, Map, Word, freeze
 from splitbrain.checkers.history.operation import Operation, Process, Status
+from splitbrain.checkers.history.values import PLAIN, Map, Word, freeze
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.properties.findings import Contradiction, Finding, Undecided

@@ -12,7 +12,7 @@ from splitbrain.checkers.history import History, Key, Operation
 from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
-from splitbrain.checkers.models.expand_queue_drains import DRAIN, list_dequeued_values
+from splitbrain.checkers.models.replies.drains import DRAIN, list_dequeued_values
 from splitbrain.checkers.properties.findings import Contradiction, Finding, Undecided
 
 

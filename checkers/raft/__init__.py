@@ -1,1 +1,1 @@
-"""Check Raft's invariants over the traces that nodes write. The entry point is `check_traces.check_invariants`."""
+"""Check Raft's invariants over the traces that nodes write. The entry point is `check.check_invariants`."""

@@ -2,9 +2,9 @@
 
 import msgspec
 
-from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState, TermStarts
-from splitbrain.checkers.raft.trace_reader import Record
-from splitbrain.checkers.raft.violation_kinds import Finding
+from splitbrain.checkers.raft.cluster import ClusterState, NodeState, TermStarts
+from splitbrain.checkers.raft.traces import Record
+from splitbrain.checkers.raft.violations import Finding
 
 
 class Leader(msgspec.Struct, frozen=True):

@@ -1,9 +1,9 @@
 """Rules for membership changes: one at a time, and with overlapping majorities (Raft 6)."""
 
-from splitbrain.checkers.raft.cluster_state import ClusterState, NodeState, TermStarts, Voters
+from splitbrain.checkers.raft.cluster import ClusterState, NodeState, TermStarts, Voters
 from splitbrain.checkers.raft.elections import Elections
-from splitbrain.checkers.raft.trace_reader import Record
-from splitbrain.checkers.raft.violation_kinds import Finding
+from splitbrain.checkers.raft.traces import Record
+from splitbrain.checkers.raft.violations import Finding
 
 
 class Membership:

@@ -14,16 +14,16 @@ import msgspec
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.codes import OK
-from splitbrain.checkers.isolation_result import Isolation, IsolationAnomaly
+from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.kernels.c_types import Words
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.find_mistyped_replies import MistypedReply
+from splitbrain.checkers.models.replies.types import MistypedReply
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, Store, built_in_name
 from splitbrain.checkers.result import Result, Verdict
-from splitbrain.checkers.transactions.explain_anomalies import ProofBuilder, explain_corrupt_read
+from splitbrain.checkers.transactions.anomalies import ProofBuilder, explain_corrupt_read
+from splitbrain.checkers.transactions.dependencies import Transactions, require_budget
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.infer_dependencies import Transactions, require_budget
-from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import PROCESS, REALTIME, RW, WR
+from splitbrain.checkers.transactions.kernels.dependencies import PROCESS, REALTIME, RW, WR
 from splitbrain.checkers.transactions.levels import (
     CYCLE_NAMES,
     NO_READS,
@@ -189,7 +189,7 @@ class _LevelChecker:
         Without real time, any two writes of a register may come in either order. But databases commit a write while
         its client waits, and only their snapshots lag, so the search first tries the far fewer orders of that kind.
         """
-        from splitbrain.checkers.transactions.version_order_search import VersionOrderSearch
+        from splitbrain.checkers.transactions.search import VersionOrderSearch
 
         level, meter = graph.level, self._create_search_meter(graph.level)
         if level.time != REALTIME and not self._transactions.table.are_lists:
@@ -204,7 +204,7 @@ class _LevelChecker:
 
     def _decide_atomic_visibility(self, graph: LevelGraph) -> None:
         """Store an anomaly or a witness for read-atomic or monotonic-atomic-view, given its acyclic graph."""
-        from splitbrain.checkers.transactions.atomic_visibility import AtomicVisibility
+        from splitbrain.checkers.transactions.visibility import AtomicVisibility
 
         visibility = AtomicVisibility(graph)
         if cycles := visibility.find_unavoidable_cycles():

@@ -4,17 +4,9 @@ from array import array
 from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.kernels.c_types import Words, make_array
-from splitbrain.checkers.transactions.infer_dependencies import Transactions
-from splitbrain.checkers.transactions.kernels import graph_and_cycles, verify_schedule
-from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import (
-    FREE,
-    NONE,
-    REALTIME,
-    RW,
-    WR,
-    WW,
-    Dependencies,
-)
+from splitbrain.checkers.transactions.dependencies import Transactions
+from splitbrain.checkers.transactions.kernels import graph, schedule
+from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, REALTIME, RW, WR, WW, Dependencies
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link, WriteOrder
 
 _EDGES_PER_TRANSACTION = 4  # besides its dependencies
@@ -48,30 +40,28 @@ class LevelGraph:
         spare_barriers = nodes
         if commits_in_real_time_order:
             nodes, edges = nodes + width * count, edges + _EDGES_PER_TRANSACTION * count
-        self.edges = graph_and_cycles.Graph(width, make_array(nodes, NONE), *(make_array(edges) for _ in range(3)))
-        edge = graph_and_cycles.add_dependencies(self.edges, table, dependencies, level.last_kind)
+        self.edges = graph.Graph(width, make_array(nodes, NONE), *(make_array(edges) for _ in range(3)))
+        edge = graph.add_dependencies(self.edges, table, dependencies, level.last_kind)
         if level.time != NONE:
-            snapshots = graph_and_cycles.TimeNodes(transactions.versions.committed, 0, 1)
-            edge = graph_and_cycles.add_time_edges(self.edges, table, table.events, level.time, snapshots, edge)
+            snapshots = graph.TimeNodes(transactions.versions.committed, 0, 1)
+            edge = graph.add_time_edges(self.edges, table, table.events, level.time, snapshots, edge)
         if commits_in_real_time_order:
-            commits = graph_and_cycles.TimeNodes(transactions.mark_register_writers(), spare_barriers, width - 1)
-            graph_and_cycles.add_time_edges(self.edges, table, transactions.widen_events(), REALTIME, commits, edge)
+            commits = graph.TimeNodes(transactions.mark_register_writers(), spare_barriers, width - 1)
+            graph.add_time_edges(self.edges, table, transactions.widen_events(), REALTIME, commits, edge)
         self.position, self.order = make_array(nodes, NONE), make_array(nodes)
-        self._node_on_cycle = graph_and_cycles.find_components(self.edges, table.events, self.position, self.order)
+        self._node_on_cycle = graph.find_components(self.edges, table.events, self.position, self.order)
         self._edge_budget = _BASE_BUDGET + _BUDGET_PER_EDGE * edges
         self.has_cycle = self._node_on_cycle != NONE
 
     def find_shortest_cycle(self) -> tuple[Cycle, bool]:
         """Return the shortest cycle that was found, and whether there is certainly no shorter one."""
-        path, is_shortest = graph_and_cycles.find_shortest_cycle(
-            self.edges, self.position, self._node_on_cycle, self._edge_budget
-        )
+        path, is_shortest = graph.find_shortest_cycle(self.edges, self.position, self._node_on_cycle, self._edge_budget)
         return self.path_to_cycle(path), is_shortest
 
     def find_two_cycles(self) -> list[Cycle]:
         """Return an example of each kind of cycle between two transactions."""
         key, before = self.transactions.table.key, self._dependencies.before
-        edges = graph_and_cycles.find_two_cycles(self.edges, self.position, key, before, self._edge_budget)
+        edges = graph.find_two_cycles(self.edges, self.position, key, before, self._edge_budget)
         return [self.path_to_cycle(pair) for pair in zip(edges[::2], edges[1::2], strict=True) if NONE not in pair]
 
     def path_to_cycle(self, path: Path) -> Cycle:
@@ -101,15 +91,15 @@ class LevelGraph:
         """Replay `order`, and return its schedule and its commits. Raises AssertionError if it contradicts a reply."""
         table, versions = self.transactions.table, self.transactions.versions
         events, commits = make_array(2 * len(table.status)), make_array(len(table.status))
-        count = verify_schedule.fill_schedule(self.order, self.edges.width, versions.committed, events, commits)
+        count = schedule.fill_schedule(self.order, self.edges.width, versions.committed, events, commits)
         events, commits = events[: 2 * count], commits[:count]
         if self.level.last_kind == RW:
-            explains = verify_schedule.verify_snapshot_reads(table, events)
+            explains = schedule.verify_snapshot_reads(table, events)
         elif self.level.last_kind == WR:
-            explains = verify_schedule.verify_committed_reads(table, commits, versions.seen)
+            explains = schedule.verify_committed_reads(table, commits, versions.seen)
         else:
-            explains = verify_schedule.verify_uncommitted_reads(table, commits, versions.seen, versions.final)
-        if not (explains and verify_schedule.verify_outcomes_and_order(table, events, self.level.time)):
+            explains = schedule.verify_uncommitted_reads(table, commits, versions.seen, versions.final)
+        if not (explains and schedule.verify_outcomes_and_order(table, events, self.level.time)):
             raise AssertionError(f"the order that was found for {self.level.name} does not replay")
         return events, commits
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.models.model import ModelError
-from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
+from splitbrain.checkers.transactions.kernels.dependencies import NONE, PROCESS, REALTIME, RW, WR, WW
 
 WriteOrder = tuple[int, int]
 """Two steps that write one key, the earlier one first."""

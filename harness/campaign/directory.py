@@ -29,19 +29,19 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness import untrusted_files
-from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
-from splitbrain.harness.campaign.load_plan import load_plan
-from splitbrain.harness.campaign.plan_schema import MAX_RUNS, NONE, Plan
+from splitbrain.harness import untrusted
+from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
+from splitbrain.harness.campaign.plan.load import load_plan
+from splitbrain.harness.campaign.plan.schema import MAX_RUNS, NONE, Plan
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
-from splitbrain.harness.stored_runs import upgrade_legacy_records
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell, Job
-from splitbrain.harness.stored_runs.job_and_row_files import Assignment, NameOrNone, Seed
+from splitbrain.harness.stored_runs import legacy
+from splitbrain.harness.stored_runs.files import Assignment, NameOrNone, Seed
+from splitbrain.harness.stored_runs.jobs import Cell, Job
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.untrusted_files import BadRecord, Integer, Timestamp
+from splitbrain.harness.untrusted import BadRecord, Integer, Timestamp
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -148,17 +148,17 @@ class CampaignDirectory:
         """
         file = self.path / CAMPAIGN_FILE
         try:
-            content = untrusted_files.read(file)
-            header = untrusted_files.decode(file, content, _VersionHeader)
+            content = untrusted.read(file)
+            header = untrusted.decode(file, content, _VersionHeader)
             if header.schema > SCHEMA:
                 raise UsageError(
                     f"{file}: written by a newer splitbrain, {short(header.version, 40)}, with schema {header.schema}; "
                     f"this version reads schema {SCHEMA}"
                 )
-            definition = untrusted_files.decode(file, content, Definition)
+            definition = untrusted.decode(file, content, Definition)
         except BadRecord as error:
             raise UsageError(f"{self.path}: not a campaign ({CAMPAIGN_FILE}: {error.reason})") from None
-        if upgrade_legacy_records.is_legacy_plan(definition.plan):
+        if legacy.is_legacy_plan(definition.plan):
             definition = _upgrade_definition(definition)
         if (problem := _compare_with_plan(definition)) is not None:
             raise UsageError(f"{file}: {problem}; restore the file, or start a new campaign")
@@ -269,9 +269,9 @@ def _upgrade_definition(definition: Definition) -> Definition:
     """Translate a definition written by version 0.1.0 to current names."""
     return msgspec.structs.replace(
         definition,
-        plan=upgrade_legacy_records.upgrade_plan(definition.plan),
-        cells=[upgrade_legacy_records.upgrade_cell(cell) for cell in definition.cells],
-        failed=[(upgrade_legacy_records.upgrade_cell(cell), seed) for cell, seed in definition.failed],
+        plan=legacy.upgrade_plan(definition.plan),
+        cells=[legacy.upgrade_cell(cell) for cell in definition.cells],
+        failed=[(legacy.upgrade_cell(cell), seed) for cell, seed in definition.failed],
     )
 
 

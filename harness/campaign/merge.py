@@ -15,13 +15,13 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.campaign.audit_completeness import Audit, audit_campaign, list_absent_shards
+from splitbrain.harness.campaign.audit import Audit, audit_campaign, list_absent_shards
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import save, stamp, sync
-from splitbrain.harness.stored_runs.build_and_verify_row import RunRecord
 from splitbrain.harness.stored_runs.row import OUTCOMES_BY_SEVERITY, Row
+from splitbrain.harness.stored_runs.verification import RunRecord
 
 _DRAFT_PREFIX = ".merging-"
 """The prefix of the hidden directory, which is followed by 16 hexadecimal digits."""

@@ -9,7 +9,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
-from splitbrain.harness.untrusted_files import Count, Integer
+from splitbrain.harness.untrusted import Count, Integer
 
 
 class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.flags_from_option_table import (
+from splitbrain.harness.commands.console.flags import (
     axis_parameters,
     build_dataclass,
     dataclass_parameters,
@@ -28,6 +27,7 @@ from splitbrain.harness.commands.console.flags_from_option_table import (
     with_parameters,
 )
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.gate import GateOptions, GateRunner, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
 from splitbrain.harness.escape import short
@@ -36,7 +36,7 @@ from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
-    from splitbrain.harness.campaign.plan_schema import Gate, Plan
+    from splitbrain.harness.campaign.plan.schema import Gate, Plan
     from splitbrain.harness.campaign.runner import Executor
     from splitbrain.harness.campaign.summary import Summary
 
@@ -82,7 +82,7 @@ class PlanOptions:
 
     def to_plan_table(self) -> dict[str, Any]:
         """Return the settings in the shape of a plan."""
-        from splitbrain.harness.campaign.load_plan import parse_seeds
+        from splitbrain.harness.campaign.plan.load import parse_seeds
 
         return _drop_unset(
             name=self.name,
@@ -138,7 +138,7 @@ def campaign_command(
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
         _prune_store(campaign.store, loaded_plan, terminal, campaign)
     else:
-        from splitbrain.harness.campaign.load_plan import load_plan
+        from splitbrain.harness.campaign.plan.load import load_plan
 
         loaded_plan = load_plan(plan, options)
         if dry_run:
@@ -192,7 +192,7 @@ def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignD
 
     Errors are only reported.
     """
-    from splitbrain.harness.campaign.prune_whole_store import prune_store
+    from splitbrain.harness.campaign.prune.store import prune_store
 
     def step() -> None:
         pruned = prune_store(store, plan.store, time.time(), terminal.say, spared=current.path if current else None)
@@ -222,13 +222,13 @@ def _load_campaign_to_resume(
     Its definition and its plan with `options` applied are returned too. Raises `UsageError` if the plan has changed, if
     it is an incomplete merged campaign, or if it runs custom code that the user has not named.
     """
-    from splitbrain.harness.campaign.find_campaign import (
+    from splitbrain.harness.campaign.find import (
         find_campaign,
         find_campaign_to_resume,
         require_resumable,
         require_unchanged,
     )
-    from splitbrain.harness.campaign.load_plan import apply_overrides, load_plan
+    from splitbrain.harness.campaign.plan.load import apply_overrides, load_plan
 
     if path is not None and not path.is_file():
         campaign = find_campaign(store, str(path))
@@ -250,7 +250,7 @@ def _load_campaign_to_resume(
 
 def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
     """Raise `UsageError` if the recorded campaign would run custom code that the user has not named explicitly."""
-    from splitbrain.harness.replay_command_line import user_code_flags
+    from splitbrain.harness.replay.command import user_code_flags
 
     trusted = {name for axis in (user_plan.axes.system, user_plan.axes.workload) for name in axis}
     flags = {word for cell in definition.cells for word in user_code_flags(cell.system, cell.workload or "")}
@@ -262,7 +262,7 @@ def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
 def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Terminal) -> Executor:
     """Return the executor for `--engine`: a local process pool or Dask. Raises `UsageError` for invalid options."""
     if name == "pool":
-        from splitbrain.harness.campaign.local_pool import run_all
+        from splitbrain.harness.campaign.pools.local import run_all
 
         return lambda tasks: run_all(tasks, plan.parallelism)
     if name != "dask":
@@ -272,7 +272,7 @@ def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Ter
     if scheduler is None:
         raise UsageError("--engine dask: needs the address of a scheduler, such as --scheduler tcp://10.0.0.1:8786")
     try:
-        from splitbrain.harness.campaign.dask_pool import connect
+        from splitbrain.harness.campaign.pools.dask import connect
     except ImportError as error:
         raise UsageError(f"--engine dask: {missing_package(error) or error}") from error
 
@@ -306,12 +306,12 @@ def _run_campaign(
     If the campaign is interrupted, or its environment fails after a run has started, print the command that resumes it.
     Docker images that the runs share are built first.
     """
-    from splitbrain.harness.campaign.known_failures import EMPTY_BASELINE
-    from splitbrain.harness.campaign.on_failure_hook import FailureHook
+    from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE
+    from splitbrain.harness.campaign.hook import FailureHook
     from splitbrain.harness.campaign.runner import CampaignRunner, build_shared_images
-    from splitbrain.harness.campaign.shrink_new_failures import shrink_failures
-    from splitbrain.harness.commands.console.campaign_progress import CampaignProgress
-    from splitbrain.harness.report.campaign_reports import write_campaign_reports
+    from splitbrain.harness.campaign.shrink import shrink_failures
+    from splitbrain.harness.commands.console.progress import CampaignProgress
+    from splitbrain.harness.report.campaign.files import write_campaign_reports
 
     with campaign.hold_lock(), CampaignProgress(campaign.name) as progress:
         build_shared_images({cell.system for cell in definition.cells if cell.env == "docker"}, progress.say)
@@ -339,7 +339,7 @@ def _report_results(
 
     The gate's decision is then printed too, and determines the exit code.
     """
-    from splitbrain.harness.report.campaign_text import format_verdict_line, render_summary
+    from splitbrain.harness.report.campaign.text import format_verdict_line, render_summary
 
     result = gate_runner.decide(campaign, gate) if gate_runner is not None else None
     if terminal.json:
@@ -357,14 +357,14 @@ def _report_results(
 
 
 def _print_schema() -> None:
-    from splitbrain.harness.campaign.plan_schema import Plan
+    from splitbrain.harness.campaign.plan.schema import Plan
 
     Terminal(json=True).pretty_json(msgspec.json.encode(Plan.model_json_schema()))
 
 
 def _print_dry_run(plan: Plan, store: Path, shard_spec: tuple[int, int], terminal: Terminal) -> None:
     """Print the estimated duration of the plan, without running it."""
-    from splitbrain.harness.campaign.estimate_duration import estimate_campaign
+    from splitbrain.harness.campaign.estimate import estimate_campaign
 
     estimate = estimate_campaign(plan, store, shard_spec)
     if terminal.json:

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID
 from splitbrain.harness.escape import short
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
-    from splitbrain.harness.campaign.audit_completeness import Audit
+    from splitbrain.harness.campaign.audit import Audit
 
 
 def compare_command(
@@ -28,10 +28,10 @@ def compare_command(
 
     Exits with 1 if there is a new failure, 2 if either campaign is incomplete or has no conclusive run.
     """
-    from splitbrain.harness.campaign.audit_completeness import audit_campaign
-    from splitbrain.harness.campaign.compare import compare_campaigns
-    from splitbrain.harness.campaign.find_campaign import find_campaign
-    from splitbrain.harness.report.gate_and_comparison_markdown import render_comparison
+    from splitbrain.harness.campaign.audit import audit_campaign
+    from splitbrain.harness.campaign.find import find_campaign
+    from splitbrain.harness.campaign.gate.compare import compare_campaigns
+    from splitbrain.harness.report.campaign.markdown import render_comparison
 
     first, second = find_campaign(store, before), find_campaign(store, after)
     terminal = Terminal(json)

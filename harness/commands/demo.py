@@ -8,14 +8,14 @@ from typing import Annotated
 from click.exceptions import Exit
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.commands.console.click_from_signature import Flag
+from splitbrain.harness.commands.console.execution import execute, print_results
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.execute_and_print import execute, print_results
-from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
-from splitbrain.harness.define_test import define
+from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.definition import define
 from splitbrain.harness.errors import INVALID, VALID
 from splitbrain.harness.options import Options
-from splitbrain.harness.run.choose_environment import choose
+from splitbrain.harness.run.environment import choose
 from splitbrain.harness.store import create_run_directory
 
 MUTANT = "Q1"

@@ -19,20 +19,20 @@ from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.checkers.kernels.extension_loader import HOW_TO_COMPILE, explain_uncompiled
-from splitbrain.harness.agent import layer_daemons
-from splitbrain.harness.agent.libfaketime_probe import find_library
-from splitbrain.harness.commands.console.click_from_signature import Flag
+from splitbrain.checkers.kernels.loader import HOW_TO_COMPILE, explain_uncompiled
+from splitbrain.harness.agent import layers
+from splitbrain.harness.agent.libfaketime import find_library
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.docker import engine
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import NAME as NODE_IMAGE
-from splitbrain.harness.environments.docker.run_resources import FUSE_DEVICE, NO_FUSE, run_labels
-from splitbrain.harness.environments.sim_programs import platform_support
-from splitbrain.harness.environments.user_namespace import open_user_namespace
+from splitbrain.harness.environments.docker.resources import FUSE_DEVICE, NO_FUSE, run_labels
+from splitbrain.harness.environments.local.users import open_user_namespace
+from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import choose_environment
+from splitbrain.harness.run.environment import choose, why_unavailable
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -81,7 +81,7 @@ def doctor_command(
     Always exits with 0, because simulating the built-in Raft needs nothing.
     """
     findings = [_diagnose(check) for check in CHECKS]
-    reasons = {name: choose_environment.why_unavailable(environment) for name, environment in ENVIRONMENTS.items()}
+    reasons = {name: why_unavailable(environment) for name, environment in ENVIRONMENTS.items()}
     no_layers = {name: reason for name in ENVIRONMENTS if (reason := ENVIRONMENTS[name].why_no_layers(None))}
     if as_json:
         Terminal(as_json).document({"environments": reasons, "checks": findings, "no_layers": no_layers})
@@ -97,7 +97,7 @@ def doctor_command(
     programs = next(finding for finding in findings if finding.name == _PROGRAM_SIMULATOR)
     terminal.lines([f"sim, for Python programs: {'yes' if programs.present else f'no: {programs.found}'}"])
     terminal.lines(f"--nemesis disk or clock with --env {name}: {reason}" for name, reason in no_layers.items())
-    selected, _ = choose_environment.choose("auto")
+    selected, _ = choose("auto")
     terminal.lines([f"splitbrain run --env auto uses {selected}"])
 
 
@@ -194,7 +194,7 @@ def _probe_debootstrap() -> str:
 
 def _probe_layer(layer: str) -> str:
     """Try the layer in namespaces like those of a local node. Raises `Missing` with the reason that a run gives."""
-    script = f"from {layer_daemons.__name__} import find_obstacles; exit(find_obstacles([{layer!r}]).get({layer!r}))"
+    script = f"from {layers.__name__} import find_obstacles; exit(find_obstacles([{layer!r}]).get({layer!r}))"
     namespaces = ("--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
     _probe_program("unshare", *namespaces, sys.executable, "-P", "-c", script)
     return "works"
@@ -202,14 +202,14 @@ def _probe_layer(layer: str) -> str:
 
 _SECCOMP_SCRIPT = f"""
 import struct
-from {platform_support.__package__}.virtual_kernel.confinement import install_filter
+from {support.__package__}.virtual_kernel.confinement import install_filter
 install_filter(struct.pack("HBBI", 0x06, 0, 0, 0x7FFF0000))  # one instruction, which allows every call
 """
 
 
 def _probe_program_simulator() -> str:
     """Check the platform, Python and greenlet, and that a process may have a seccomp listener. Raises `Missing`."""
-    if reason := platform_support.why_unavailable():
+    if reason := support.why_unavailable():
         raise Missing(reason, "pip install greenlet" if "greenlet" in reason else "")
     try:
         _read_first_output_line(sys.executable, "-P", "-c", _SECCOMP_SCRIPT)
@@ -347,7 +347,7 @@ CHECKS = (
         "FUSE",
         "--nemesis disk for any program with --env local",
         f"a kernel with FUSE and seccomp, and access to {FUSE_DEVICE}",
-        partial(_probe_layer, layer_daemons.DISK),
+        partial(_probe_layer, layers.DISK),
     ),
     Requirement(
         "FUSE in containers",
@@ -359,7 +359,7 @@ CHECKS = (
         "clock layer",
         "--nemesis clock for any program with --env local",
         "an x86-64 machine that allows seccomp and ptrace, or use --clock libfaketime",
-        partial(_probe_layer, layer_daemons.CLOCK),
+        partial(_probe_layer, layers.CLOCK),
     ),
     Requirement(
         "ssh",

@@ -1,6 +1,6 @@
 """`splitbrain gate`: decide whether a campaign passes. `campaign --gate` shares its options and its reports.
 
-The criteria for passing are in `harness.campaign.gate`.
+The criteria for passing are in `harness.campaign.gate.decision`.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 import msgspec
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.flags_from_option_table import dataclass_parameters, with_parameters
+from splitbrain.harness.commands.console.flags import dataclass_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import shell
 from splitbrain.harness.store import replace_file
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaign.directory import CampaignDirectory
-    from splitbrain.harness.campaign.gate import GateDecision
-    from splitbrain.harness.campaign.known_failures import Baseline
-    from splitbrain.harness.campaign.plan_schema import Gate
+    from splitbrain.harness.campaign.gate.baseline import Baseline
+    from splitbrain.harness.campaign.gate.decision import GateDecision
+    from splitbrain.harness.campaign.plan.schema import Gate
     from splitbrain.harness.stored_runs.row import Row
 
 REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
@@ -112,16 +112,14 @@ class GateRunner:
 
     def __init__(self, options: GateOptions, terminal: Terminal) -> None:
         """Read the baseline, and create the directory `--to`."""
-        from splitbrain.harness.campaign import known_failures
+        from splitbrain.harness.campaign.gate import baseline
 
         self._options = options
         self._terminal = terminal
         self._reports = _parse_reports(options.report)
         _require_writable(options.write_baseline, options.to)
         self.accepted = (
-            known_failures.read_baseline(options.baseline)
-            if options.baseline is not None
-            else known_failures.EMPTY_BASELINE
+            baseline.read_baseline(options.baseline) if options.baseline is not None else baseline.EMPTY_BASELINE
         )
 
     def remove_reports(self) -> None:
@@ -137,8 +135,8 @@ class GateRunner:
 
     def decide(self, campaign: CampaignDirectory, gate: Gate) -> GateResult:
         """Audit the campaign, evaluate `gate` on its runs, print any notices, and return the result."""
-        from splitbrain.harness.campaign.audit_completeness import audit_campaign
-        from splitbrain.harness.campaign.gate import evaluate_gate
+        from splitbrain.harness.campaign.audit import audit_campaign
+        from splitbrain.harness.campaign.gate.decision import evaluate_gate
 
         records = audit_campaign(campaign)
         decision = evaluate_gate(records.rows, gate, self.accepted, records.planned)
@@ -176,10 +174,10 @@ class GateRunner:
 
     def _write_baseline(self, rows: Sequence[Row]) -> None:
         """With `--write-baseline`, write a baseline that accepts the failures in `rows`, and print its new entries."""
-        from splitbrain.harness.campaign import known_failures
+        from splitbrain.harness.campaign.gate.baseline import write_baseline
 
         if (path := self._options.write_baseline) is not None:
-            accepted = known_failures.write_baseline(path, rows, self.accepted)
+            accepted = write_baseline(path, rows, self.accepted)
             for entry in accepted.failures:
                 if entry not in self.accepted.failures:
                     self._terminal.say(f"now accepted: {entry}")
@@ -187,7 +185,7 @@ class GateRunner:
 
     def _write_reports(self, result: GateResult) -> None:
         """Write the reports of `--report` to `--to`, or else to the campaign's directory. Raises `UsageError`."""
-        from splitbrain.harness.report.campaign_failure_examples import save_images
+        from splitbrain.harness.report.campaign.examples import save_images
 
         to = self._options.to or result.campaign.path
         for kind in self._reports:
@@ -205,14 +203,14 @@ class GateRunner:
 
     def _annotate_on_github(self, result: GateResult) -> None:
         """Write annotations and a step summary in GitHub Actions, which reads commands from stderr too."""
-        from splitbrain.harness.report import campaign_failure_examples, gate_and_comparison_markdown, github
+        from splitbrain.harness.report.campaign import examples, github, markdown
 
         path = github.find_summary_file(os.environ)
         if path is None:
             return
         self._terminal.runner_commands(github.render_annotations(result.decision))
-        counterexamples = campaign_failure_examples.explain_failures(result.campaign.store, result.decision.failures)
-        report = gate_and_comparison_markdown.render_gate_report(
+        counterexamples = examples.explain_failures(result.campaign.store, result.decision.failures)
+        report = markdown.render_gate_report(
             result.campaign.name, result.decision, counterexamples, self._options.artefact
         )
         try:
@@ -224,8 +222,8 @@ class GateRunner:
 
 def print_decision(result: GateResult, terminal: Terminal) -> None:
     """Print the failures, the findings, and last the decision in one line."""
-    from splitbrain.harness.report.campaign_text import render_gate
-    from splitbrain.harness.report.shrink_text import render_shrunk_runs
+    from splitbrain.harness.report.campaign.text import render_gate
+    from splitbrain.harness.report.shrink import render_shrunk_runs
 
     *lines, last = render_gate(
         result.campaign.name, result.decision, render_shrunk_runs(result.campaign.store, result.rows)
@@ -258,16 +256,17 @@ def _require_writable(baseline: Path | None, to: Path | None) -> None:
 
 def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
     """Return the gate's report as JUnit XML, Markdown or JSON, depending on `kind`."""
-    from splitbrain.harness.report import campaign_failure_examples, gate_and_comparison_markdown, junit, shrink_text
+    from splitbrain.harness.report import shrink
+    from splitbrain.harness.report.campaign import examples, junit, markdown
 
     name, decision = result.campaign.name, result.decision
     if kind == "junit":
         return junit.render_junit(
-            name, result.rows, decision, shrink_text.render_shrunk_runs(result.campaign.store, result.rows), accepted
+            name, result.rows, decision, shrink.render_shrunk_runs(result.campaign.store, result.rows), accepted
         )
     if kind == "markdown":
-        return gate_and_comparison_markdown.render_gate_report(
-            name, decision, campaign_failure_examples.explain_failures(result.campaign.store, decision.failures)
+        return markdown.render_gate_report(
+            name, decision, examples.explain_failures(result.campaign.store, decision.failures)
         )
     document = {"campaign": name, **msgspec.to_builtins(decision)}
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"
@@ -291,7 +290,7 @@ def gate_command(
 
     To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
     """
-    from splitbrain.harness.campaign.find_campaign import find_campaign_for_gate
+    from splitbrain.harness.campaign.find import find_campaign_for_gate
 
     options = GateOptions(**flag_values)
     terminal = Terminal(json)

@@ -6,8 +6,8 @@ import re
 from pathlib import Path
 from typing import Annotated
 
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 

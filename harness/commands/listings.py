@@ -6,13 +6,13 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
-from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.environments.sim import MUTANTS
+from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.registry import OpenRegistry
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS, is_served
+from splitbrain.raft_impl.mutants import MUTANTS
 
 T = TypeVar("T")
 

@@ -8,8 +8,8 @@ from typing import Annotated
 
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 
 
 def merge_command(
@@ -18,10 +18,10 @@ def merge_command(
     json: Annotated[bool, Flag("--json", help="Print only the summary, as a JSON object.")] = False,
 ) -> None:
     """Merge the shards of a campaign. Exits with 0 if the result is valid, 1 if invalid, 2 if unknown."""
-    from splitbrain.harness.campaign.find_campaign import find_campaign
+    from splitbrain.harness.campaign.find import find_campaign
     from splitbrain.harness.campaign.merge import find_missing_shards, merge_shards
-    from splitbrain.harness.report.campaign_reports import write_campaign_reports
-    from splitbrain.harness.report.campaign_text import format_verdict_line, render_summary
+    from splitbrain.harness.report.campaign.files import write_campaign_reports
+    from splitbrain.harness.report.campaign.text import format_verdict_line, render_summary
 
     directories = [find_campaign(store, str(path)) for path in shards]
     terminal = Terminal(json)

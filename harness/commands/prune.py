@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 from typing import Annotated
 
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
 
 
@@ -28,8 +28,8 @@ def prune_command(
     To prune automatically, set the budget in the [store] table of a plan's TOML file. Every campaign started from that
     plan then prunes the store before its first run and after its last.
     """
-    from splitbrain.harness.campaign.load_plan import load_plan
-    from splitbrain.harness.campaign.prune_whole_store import prune_store
+    from splitbrain.harness.campaign.plan.load import load_plan
+    from splitbrain.harness.campaign.prune.store import prune_store
 
     overrides = {name: value for name, value in {"days": days, "disk_mb": disk_mb}.items() if value is not None}
     for name, value in overrides.items():

@@ -1,6 +1,6 @@
 """`splitbrain replay`: re-run a recorded test, from its artefact or its run directory.
 
-`harness.run.replay_artefact` builds the replayed test and interprets its results.
+`harness.replay.artefact` builds the replayed test and interprets its results.
 """
 
 from __future__ import annotations
@@ -15,26 +15,16 @@ import msgspec
 from click.exceptions import Abort, Exit
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.commands.console.execution import execute, print_results
+from splitbrain.harness.commands.console.flags import option_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.execute_and_print import execute, print_results
-from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.failure_signature import Signature
 from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
-from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.first_replay_difference import (
-    Difference,
-    first_difference,
-    have_same_history,
-    list_changed_versions,
-)
-from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.refuse_untrusted_options import with_code, with_hosts, with_sensitive_settings
-from splitbrain.harness.run.replay_artefact import (
+from splitbrain.harness.replay.artefact import (
     Artefact,
     OtherVersion,
     build_replay_test,
@@ -43,12 +33,17 @@ from splitbrain.harness.run.replay_artefact import (
     list_failures,
     read_artefact,
 )
-from splitbrain.harness.run.reproduction_rate import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
-from splitbrain.harness.shrink.original_as_simulated_test import find_run
+from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
+from splitbrain.harness.replay.difference import Difference, first_difference, have_same_history, list_changed_versions
+from splitbrain.harness.replay.recurrence import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
+from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
+from splitbrain.harness.run.environment import choose
+from splitbrain.harness.shrink.original import find_run
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, create_run_directory
-from splitbrain.harness.stored_runs.saved_run import SavedResults
+from splitbrain.harness.stored_runs.run import SavedResults
 from splitbrain.harness.test import Test
-from splitbrain.harness.validate_test import validate_test
+from splitbrain.harness.validation import validate_test
 from splitbrain.harness.version import VERSION
 
 _UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use something that the simulator cannot repeat"
@@ -131,7 +126,7 @@ class Replay:
 
     def prepare(self) -> None:
         """Choose and prepare the environment. For `local`, a child process runs the replays and sets the exit code."""
-        self.environment, _ = choose_environment.choose(self.environment)
+        self.environment, _ = choose(self.environment)
         clean_up_dead_runs(self.terminal)
         enter_namespace(self.environment)
 

@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.checkers import ModelError, formats
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter
-from splitbrain.checkers.inference.check_with_inference import AUTO
-from splitbrain.harness.commands.check_file import check_loaded, describe_outcome
-from splitbrain.harness.commands.check_flags import CheckFlags, CheckOptions, parse_flags
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
+from splitbrain.checkers.inference.check import AUTO
+from splitbrain.harness.commands.check.file import check_loaded, describe_outcome
+from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions, parse_flags
 from splitbrain.harness.commands.console.output import Terminal, printable
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import PAGE
 
 if TYPE_CHECKING:
     from splitbrain.checkers import Result
-    from splitbrain.harness.commands.file_result import FileResult
-    from splitbrain.harness.report.html_helpers import Table
-    from splitbrain.harness.report.page.build_report import Report
+    from splitbrain.harness.commands.check.result import FileResult
+    from splitbrain.harness.report.html import Table
+    from splitbrain.harness.report.page.content import Report
 
 STDOUT = Path("-")
 MAX_TABLE_ROWS = 10_000
@@ -50,7 +50,7 @@ def report_command(
     For a history file, the command first checks the history, and accepts the options of `splitbrain check`. By default,
     that check is limited to two minutes.
     """
-    from splitbrain.harness.report.page.build_report import find_history_file
+    from splitbrain.harness.report.page.content import find_history_file
 
     if png and svg:
         raise UsageError("--png, --svg: use only one of them")
@@ -91,7 +91,7 @@ def _write_run(
     Without `output`, it goes into the run's directory or, for a file, into the working directory. Raises `UsageError`
     rather than overwrite the history.
     """
-    from splitbrain.harness.report.page.build_report import build_report, find_history_file
+    from splitbrain.harness.report.page.content import build_report, find_history_file
 
     target = output or (path / PAGE if path.is_dir() else Path(path.name)).with_suffix(suffix)
     if target.exists() and target.samefile(find_history_file(path) or path):
@@ -102,7 +102,7 @@ def _write_run(
     else:
         report, details = _check_file(file, flags, options)
     if flags.invariants:
-        from splitbrain.harness.commands.check_traces import check_run
+        from splitbrain.harness.commands.check.traces import check_run
 
         check = check_run(path)
         notes = [*report.content.notes, f"Raft's invariants were checked again: {check.verdict}: {check.reason}"]
@@ -110,7 +110,7 @@ def _write_run(
     if suffix == ".html":
         write_page(target, report.render_html())
     else:
-        from splitbrain.harness.report.run_plot import save_image
+        from splitbrain.harness.report.plot import save_image
 
         try:
             save_image(report.data, f"{report.content.verdict}: {report.content.sentence}", target)
@@ -125,8 +125,8 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
     If the history is ambiguous or fits no model, the verdict is unknown. Raises `UsageError` instead if the options
     name a model or a promise.
     """
-    from splitbrain.harness.report.page.build_report import build_file_report
-    from splitbrain.harness.report.page.recheck_history import CHECK_LIMIT_S, build_refused_outcome
+    from splitbrain.harness.report.page.content import build_file_report
+    from splitbrain.harness.report.page.recheck import CHECK_LIMIT_S, build_refused_outcome
 
     meter = Meter(Budget(seconds=options.budget.seconds or CHECK_LIMIT_S, bytes=options.budget.bytes))
     try:
@@ -155,7 +155,7 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
 
 def _build_tables(described: FileResult, result: Result, shows_all: bool) -> list[Table]:
     """Return the tables that `--all`, `--explain` and `--linearization` ask for."""
-    from splitbrain.harness.report.html_helpers import Table
+    from splitbrain.harness.report.html import Table
 
     violations = [(part.violation.statement,) for part in result.keys if part.violation] if shows_all else []
     if shows_all and result.isolation:
@@ -180,10 +180,10 @@ def _write_campaign(store: Path, name: str, suffix: str, output: Path | None) ->
 
     Raises `UsageError` if there is no such campaign, or if `suffix` asks for an image.
     """
-    from splitbrain.harness.campaign.find_campaign import find_campaign
-    from splitbrain.harness.report.campaign_page import render_campaign_page
-    from splitbrain.harness.report.earlier_campaigns import load_campaign_history
-    from splitbrain.harness.stored_runs import sqlite_index as catalogue
+    from splitbrain.harness.campaign.find import find_campaign
+    from splitbrain.harness.report.campaign.earlier import load_campaign_history
+    from splitbrain.harness.report.campaign.page import render_campaign_page
+    from splitbrain.harness.stored_runs import catalogue as catalogue
 
     try:
         campaign = find_campaign(store, name)

@@ -8,15 +8,15 @@ from typing import Annotated, Any
 
 from click.exceptions import Exit
 
-from splitbrain.harness.commands.console.click_from_signature import Flag
-from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, select_given, with_parameters
+from splitbrain.harness.commands.console.execution import execute, print_failure, print_results
+from splitbrain.harness.commands.console.flags import option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.execute_and_print import execute, print_failure, print_results
-from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
-from splitbrain.harness.define_test import define
+from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.definition import define
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.options import Options
-from splitbrain.harness.run import choose_environment
+from splitbrain.harness.run.environment import choose, require_possible
 from splitbrain.harness.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.store import claim_directory, create_run_directory
 
@@ -43,10 +43,10 @@ def run_command(
         refuse_replaced_options(given := select_given(options))
         steps, merged = load_scenario(scenario, given)
         options = {**options, **merged}
-    environment, reason = choose_environment.choose(options["env"])
+    environment, reason = choose(options["env"])
     test_options = Options(**{**options, "env": environment})
     test = define(test_options, random.SystemRandom().randrange(1 << 31) if seed is None else seed, scenario=steps)
-    choose_environment.require_possible(test)
+    require_possible(test)
     terminal = Terminal(json)
     if options["env"] != environment:
         terminal.say(f"environment {environment}: {reason}")

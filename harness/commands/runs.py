@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.stored_runs.parse_time import parse_time
+from splitbrain.harness.stored_runs.times import parse_time
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.stored_runs.row import Row
@@ -36,8 +36,8 @@ def runs_command(
 ) -> None:
     """List runs, the newest first."""
     from splitbrain.harness.environments import ENVIRONMENTS
+    from splitbrain.harness.stored_runs.catalogue import Filter, open_catalogue
     from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
-    from splitbrain.harness.stored_runs.sqlite_index import Filter, open_catalogue
 
     terminal = Terminal(json)
     verdicts = dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS])
@@ -69,7 +69,7 @@ def _validate_choices(option: str, values: Iterable[str], allowed: Collection[st
 
 
 def _print_runs(rows: list[Row], counts: dict[str, int], terminal: Terminal) -> None:
-    from splitbrain.harness.report.run_details_text import COLUMNS, format_counts, format_table_row
+    from splitbrain.harness.report.stored_runs import COLUMNS, format_counts, format_table_row
 
     terminal.table(COLUMNS, [format_table_row(row) for row in rows], whole=["run"])
     terminal.lines([format_counts(counts, len(rows))])

@@ -8,8 +8,8 @@ import webbrowser
 from pathlib import Path
 from typing import Annotated
 
-from splitbrain.harness.commands.console.click_from_signature import Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.errors import UsageError
 
 _ADDRESS = "127.0.0.1"
@@ -31,7 +31,7 @@ def serve_command(
     import uvicorn
 
     from splitbrain.harness.report.web.app import Server
-    from splitbrain.harness.report.web.catalogue_cache import StoreIndex
+    from splitbrain.harness.report.web.cache import StoreIndex
 
     terminal = Terminal()
     with _listen(port) as listener, StoreIndex(store, terminal.say) as index:

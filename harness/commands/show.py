@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
 
 
@@ -16,9 +16,9 @@ def show_command(
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
     """Show a summary of one run, or the report of a campaign."""
-    from splitbrain.harness.report.run_details_text import render_run_details
-    from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
-    from splitbrain.harness.stored_runs.saved_run import read_results
+    from splitbrain.harness.report.stored_runs import render_run_details
+    from splitbrain.harness.stored_runs.run import read_results
+    from splitbrain.harness.stored_runs.verification import read_run_row
 
     terminal = Terminal(json)
     path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
@@ -37,9 +37,9 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     `path` is the directory that `text` names, if any. Raises `UsageError` if there is no such campaign, or if it has
     not ended or has no report.
     """
-    from splitbrain.harness import untrusted_files
-    from splitbrain.harness.campaign.audit_completeness import audit_campaign
-    from splitbrain.harness.campaign.find_campaign import find_campaign, list_campaigns
+    from splitbrain.harness import untrusted
+    from splitbrain.harness.campaign.audit import audit_campaign
+    from splitbrain.harness.campaign.find import find_campaign, list_campaigns
     from splitbrain.harness.campaign.summary import Summary
     from splitbrain.harness.escape import lines, short
 
@@ -52,8 +52,8 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
         resume_command = campaign.definition().resume_command(campaign.path)
         raise UsageError(f"{campaign.path}: it has not ended yet; continue it with {resume_command}")
     if terminal.json:
-        terminal.document(untrusted_files.load(campaign.summary, Summary))
+        terminal.document(untrusted.load(campaign.summary, Summary))
     else:
-        terminal.lines(lines(untrusted_files.read(campaign.report).decode(errors="replace")))
+        terminal.lines(lines(untrusted.read(campaign.report).decode(errors="replace")))
     for line in audit.planned.missing:
         terminal.say(f"missing: {short(line)}")

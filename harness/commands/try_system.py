@@ -13,17 +13,17 @@ from typing import Annotated, Any
 from click.exceptions import Exit
 
 from splitbrain.harness import options as options_table
-from splitbrain.harness.commands.console.click_from_signature import Argument, Flag
-from splitbrain.harness.commands.console.flags_from_option_table import option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags import option_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
-from splitbrain.harness.commands.prepare_run import clean_up_dead_runs, enter_namespace
-from splitbrain.harness.define_test import define
+from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.definition import define
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailure, UsageError
 from splitbrain.harness.options import Options
-from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.build_and_run import ignore_proxies, settle_timeouts
+from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
+from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
 from splitbrain.harness.smoke_test.runner import Finding, StepOutcome, run_smoke_test
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems import SYSTEMS
@@ -69,7 +69,7 @@ def try_command(
         **{**options, "env": environment, "system": system, "nemesis": "none", "concurrency": _CLIENTS}
     )
     test = define(test_options, seed=1)
-    choose_environment.require_possible(test)
+    require_possible(test)
     terminal = Terminal(json)
     clean_up_dead_runs(terminal)
     enter_namespace(environment)
@@ -109,7 +109,7 @@ def _run_in_scratch_directory(
         terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
-        environment = choose_environment.create_environment(test, adapter, directory.path, terminal.say)
+        environment = create_environment(test, adapter, directory.path, terminal.say)
         logs = [Path(node, Path(log).name) for node in test.nodes for log in adapter.logs]
         try:
             findings = run_smoke_test(test, environment, adapter, directory, on_result)
@@ -152,9 +152,9 @@ def _choose_environment(name: str, system: type[System]) -> str:
     if name == SimEnvironment.name and has_built_in_nodes(system):
         raise UsageError(f"--env sim: the simulator does not run the command of {system.name}; use local or docker")
     if name != AUTO:
-        return choose_environment.choose(name)[0]
+        return choose(name)[0]
     candidates = ("docker", "local") if system.image is not None else ("local", "docker")
-    reasons = {candidate: choose_environment.why_unavailable(ENVIRONMENTS[candidate]) for candidate in candidates}
+    reasons = {candidate: why_unavailable(ENVIRONMENTS[candidate]) for candidate in candidates}
     for candidate, reason in reasons.items():
         if reason is None:
             return candidate

@@ -13,8 +13,8 @@ ENVIRONMENTS: Registry[type[Environment]] = Registry(
     {
         "attach": "splitbrain.harness.environments.docker.attach:AttachEnvironment",
         "docker": "splitbrain.harness.environments.docker.environment:DockerEnvironment",
-        "local": "splitbrain.harness.environments.local:LocalEnvironment",
-        "sim": "splitbrain.harness.environments.sim.environment:SimEnvironment",
+        "local": "splitbrain.harness.environments.local.environment:LocalEnvironment",
+        "sim": "splitbrain.harness.environments.sim.raft.environment:SimEnvironment",
         "ssh": "splitbrain.harness.environments.ssh.environment:SshEnvironment",
     }
 )

@@ -24,15 +24,15 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, TypeVarTuple
 
 import msgspec
 
-from splitbrain.harness.agent.measurement_types import Listener, Measurement, PortUse, ProcessExit, ProcessSample
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.measurements import Listener, Measurement, PortUse, ProcessExit, ProcessSample
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.capabilities import Capability as Capability
-from splitbrain.harness.environments.fault_settings import ClockSetting as ClockSetting
-from splitbrain.harness.environments.fault_settings import DiskSetting as DiskSetting
-from splitbrain.harness.environments.fault_settings import PacketFilter as PacketFilter
-from splitbrain.harness.environments.node_location import NodeLocation
+from splitbrain.harness.environments.digest import Digest
+from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.policy import Policy
-from splitbrain.harness.environments.run_digest import Digest
+from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
+from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
+from splitbrain.harness.environments.settings import PacketFilter as PacketFilter
 from splitbrain.harness.errors import EnvironmentFailure
 
 Node = str

@@ -2,7 +2,7 @@
 
     node         the service's own node clock if it has one, and otherwise its wall clock, through the clock layer
     monotonic    the same, but with the clock layer the monotonic clock also follows changes of rate
-    libfaketime  the wall clock, through a preloaded library (`agent.libfaketime_probe`)
+    libfaketime  the wall clock, through a preloaded library (`agent.libfaketime`)
 
 libfaketime only shifts clocks: changing the rate would need a faked monotonic clock, on which programs hang.
 """

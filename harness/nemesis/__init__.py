@@ -8,13 +8,13 @@ from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import custom_fault_type
 from splitbrain.harness.nemesis.faults.disk import DiskFault
-from splitbrain.harness.nemesis.faults.kill import KillFault, PauseFault, RestartFault
-from splitbrain.harness.nemesis.faults.leader_transfer import TransferFault
+from splitbrain.harness.nemesis.faults.events import EventFault
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.faults.packets import PacketsFault
 from splitbrain.harness.nemesis.faults.partition import ClientsFault, PartitionFault
-from splitbrain.harness.nemesis.faults.slow_node import MemoryFault, SlowFault
-from splitbrain.harness.nemesis.faults.trace_triggered import EventFault
+from splitbrain.harness.nemesis.faults.process import KillFault, PauseFault, RestartFault
+from splitbrain.harness.nemesis.faults.resources import MemoryFault, SlowFault
+from splitbrain.harness.nemesis.faults.transfer import TransferFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 
 _FAULT_CLASSES = (

@@ -18,7 +18,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
-from splitbrain.harness.nemesis.history_operations import (
+from splitbrain.harness.nemesis.history import (
     OVERTIME,
     RESOLVED,
     RecordedFault,
@@ -28,9 +28,9 @@ from splitbrain.harness.nemesis.history_operations import (
     start_operation,
     stop_operation,
 )
-from splitbrain.harness.nemesis.nemesis_option import is_known_fault
+from splitbrain.harness.nemesis.option import is_known_fault
 from splitbrain.harness.nemesis.random_schedule import Deadlines, overtime_generator
-from splitbrain.harness.untrusted_files import Integer
+from splitbrain.harness.untrusted import Integer
 
 _MAX_OVERTIME_NS = 600_000_000_000
 

@@ -1,7 +1,7 @@
 """The base classes of faults.
 
 A `Fault` is the symbolic request of a test, such as `kill:leader`. Given the current state of the cluster, it resolves
-to an `Injection` (`nemesis.resolved_fault_base`), which names concrete nodes.
+to an `Injection` (`nemesis.injection`), which names concrete nodes.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ import msgspec
 
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.parameter_units import Parameter
-from splitbrain.harness.nemesis.resolved_fault_base import AbstractStruct, Injection
+from splitbrain.harness.nemesis.injection import AbstractStruct, Injection
 from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, SOURCE, ClusterView
+from splitbrain.harness.nemesis.units import Parameter
 
 ON: Final = "on"
 """The option of any fault that gives a regular expression: the fault is injected when a node logs a matching line."""

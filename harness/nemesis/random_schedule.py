@@ -23,7 +23,7 @@ from splitbrain.harness.generator import After, Generator, Step, Synchronize, ne
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.fault import ON
-from splitbrain.harness.nemesis.history_operations import (
+from splitbrain.harness.nemesis.history import (
     ONLY_IF_PROVED,
     OVERTIME,
     Begun,
@@ -34,7 +34,7 @@ from splitbrain.harness.nemesis.history_operations import (
     start_operation,
     stop_operation,
 )
-from splitbrain.harness.nemesis.select_faults import RecurringFault
+from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS, SOURCE
 
 MAX_EXTENSION_S: Final = 10.0

@@ -1,4 +1,4 @@
-"""The steps of a scenario, and their syntax. `nemesis.scenario_player` executes them.
+"""The steps of a scenario, and their syntax. `nemesis.player` executes them.
 
     wait 500ms
     start partition on follower1
@@ -23,9 +23,9 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import ON, Fault
-from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, find_lasting_problem, parse_nemesis
-from splitbrain.harness.nemesis.parameter_units import format_number, time_ms
+from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, parse_nemesis
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
+from splitbrain.harness.nemesis.units import format_number, time_ms
 
 Scenario = tuple[str, ...]
 """The steps as the user wrote them."""

@@ -17,7 +17,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.controller import Announce, FaultController
-from splitbrain.harness.nemesis.history_operations import (
+from splitbrain.harness.nemesis.history import (
     ONLY_IF_PROVED,
     OVERTIME,
     RESOLVED,

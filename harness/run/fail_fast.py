@@ -1,6 +1,6 @@
 """Watch a run for a violation while it is still going on, so that `--fail-fast` can end its main phase.
 
-What this module sees is never a verdict. The run still heals and reads, and `harness.run.judge` checks everything.
+What this module sees is never a verdict. The run still heals and reads, and `harness.checks.judge` checks everything.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from pathlib import Path
 
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.exits import Exit, ExitPolicy, find_unexplained_exits, follows_corruption
+from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.nemesis.history_operations import recorded_faults
-from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy, find_unexplained_exits, follows_corruption
+from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.raft_invariant_check import check_raft_invariants
 from splitbrain.harness.workloads.base import Workload
 
 _INTERVAL_NS = 250_000_000

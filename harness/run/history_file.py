@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness.environments.run_digest import Digest
+from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.errors import EnvironmentFailure
 
 _SIMULATED_BATCH_SIZE = 256

@@ -9,7 +9,12 @@ from random import Random
 import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
-from splitbrain.checkers.models.property_models import FINAL_READ
+from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.harness.checks import liveness
+from splitbrain.harness.checks.custom import build_unknown_row, run_custom_checks
+from splitbrain.harness.checks.exits import ExitMonitor, ExitPolicy
+from splitbrain.harness.checks.logs import measure_logs
+from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -27,36 +32,32 @@ from splitbrain.harness.generator import (
     operations,
 )
 from splitbrain.harness.generator.context import Thread
-from splitbrain.harness.generator.explicit_operations import ScheduledOperation, scheduled_generator
+from splitbrain.harness.generator.explicit import ScheduledOperation, scheduled_generator
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
 from splitbrain.harness.nemesis import explicit_schedule, random_schedule
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import CustomFault, stop_abandoned_faults
-from splitbrain.harness.nemesis.faults.kill import RestartFault, require_known_role
-from splitbrain.harness.nemesis.history_operations import recorded_faults
-from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
-from splitbrain.harness.nemesis.select_faults import RecurringFault
-from splitbrain.harness.nemesis.trigger_scheduler import TriggerScheduler
+from splitbrain.harness.nemesis.faults.process import RestartFault, require_known_role
+from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.nemesis.option import NemesisSpec
+from splitbrain.harness.nemesis.selection import RecurringFault
+from splitbrain.harness.nemesis.triggers import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
-from splitbrain.harness.run import describe_liveness_failures, external_interference
-from splitbrain.harness.run.custom_checks import build_unknown_row, run_custom_checks
-from splitbrain.harness.run.exit_monitor import ExitMonitor, ExitPolicy
+from splitbrain.harness.run import monitors
+from splitbrain.harness.run.driver import Driver, Handler, Preparable, Worker
 from splitbrain.harness.run.fail_fast import ViolationWatch
+from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.interpreter_loop import Driver, Handler, Preparable, Worker
-from splitbrain.harness.run.log_patterns import measure_logs
-from splitbrain.harness.run.select_run_faults import select_run_faults
-from splitbrain.harness.run.verdict_inputs import RunObservations
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import Problem, System
+from splitbrain.harness.systems.checks import list_checks
 from splitbrain.harness.systems.client import Client, is_answer
-from splitbrain.harness.systems.custom_check_base import list_checks
-from splitbrain.harness.systems.form_and_observe_cluster import Cluster
+from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
-from splitbrain.harness.workloads.rate_and_worker_groups import Pace
+from splitbrain.harness.workloads.pace import Pace
 
 _SHORT_RECOVERY_LIMIT_S = 10.0
 """The recovery limit when the outcome cannot count against the cluster, for example because a fault was not undone."""
@@ -147,7 +148,7 @@ class Session:
         targets = Random(f"{self.test.seed}/targets")
         controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
         if self._policy.watches_machines:
-            external_interference.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
+            monitors.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
         with closing(Nemesis(self.environment, controller, self.recorder.record)) as injector:
             driver = self._create_driver(workers, injector)
             self.observations.began_ns = self.environment.now_ns()
@@ -193,8 +194,8 @@ class Session:
         if self._policy.watches_exits:
             self.environment.spawn(self._exit_watch.poll_forever())
         if self._policy.watches_machines:
-            self.environment.spawn(external_interference.watch_ports(self.environment))
-            self.environment.spawn(external_interference.watch_layers(self.environment))
+            self.environment.spawn(monitors.watch_ports(self.environment))
+            self.environment.spawn(monitors.watch_layers(self.environment))
         return cluster
 
     async def _run_main_phase(
@@ -267,7 +268,7 @@ class Session:
         if observations.unrecovered or observations.unserved:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
         # After each final phase, since systemd forgets an exit when the closing faults restart the node.
-        killed = await external_interference.describe_external_kills(self.environment)
+        killed = await monitors.describe_external_kills(self.environment)
         observations.interference = observations.interference or killed
 
     async def _run_closing_faults(
@@ -367,10 +368,10 @@ class Session:
         Also sets `_has_unhealed_fault`, which suppresses the closing faults.
         """
         self._has_unhealed_fault = any(fault.undo_error for fault in recorded_faults(self.recorder.events()))
-        killed = await external_interference.describe_external_kills(self.environment)
+        killed = await monitors.describe_external_kills(self.environment)
         events, limit_s = self.recorder.events(), self.test.recovery_limit_s
         is_futile = self._has_unhealed_fault or killed or not self._may_serve_clients(events)
-        if is_futile or describe_liveness_failures.find_never_answered(events) or membership_problem:
+        if is_futile or liveness.find_never_answered(events) or membership_problem:
             return min(limit_s, _SHORT_RECOVERY_LIMIT_S)
         return limit_s
 
@@ -380,7 +381,7 @@ class Session:
         A slow system may not have answered yet when the first fault begins, and may be restarting ever since.
         """
         if self._policy.starts_instantly:
-            return describe_liveness_failures.has_served_before_faults(events)
+            return liveness.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
 
     async def _collect_observations(self, workers: Sequence[Worker]) -> None:
@@ -448,7 +449,7 @@ class Session:
         waiting_limit_s = self.test.time_limit_s + (self.test.recovery_limit_s if is_adaptive else -1)
         has_time = now_ns < events[0].time + waiting_limit_s * 1e9
         ignored = () if self._policy.reads_show_recovery else self._workload.reads
-        return has_time and describe_liveness_failures.is_down(events, now_ns, ignored)
+        return has_time and liveness.is_down(events, now_ns, ignored)
 
     async def _select_faults(self) -> Sequence[RecurringFault]:
         """Return the test's faults that can be injected here, and record the others in `observations.skipped`.

@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 from enum import Enum
 from pathlib import Path
 
-from splitbrain.harness import untrusted_files
+from splitbrain.harness import untrusted
 from splitbrain.harness.store import CHECK_STATE, replace_file
-from splitbrain.harness.untrusted_files import BadRecord
+from splitbrain.harness.untrusted import BadRecord
 
 
 class CheckState(Enum):
@@ -42,7 +42,7 @@ def release(run: Path) -> None:
 def read(run: Path) -> CheckState:
     """Return the state. A file that is absent or damaged was never overwritten, since each overwrite is synced."""
     try:
-        return CheckState(untrusted_files.read(run / CHECK_STATE))
+        return CheckState(untrusted.read(run / CHECK_STATE))
     except (BadRecord, ValueError):
         return CheckState.NO_VIOLATION
 

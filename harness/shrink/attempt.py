@@ -9,21 +9,21 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.generator.explicit_operations import ScheduledOperation
-from splitbrain.harness.run import failure_timeline
-from splitbrain.harness.run.build_and_run import run_test
-from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.replay_artefact import read_artefact
-from splitbrain.harness.run.reproduction_rate import find_recurrence
-from splitbrain.harness.shrink import smaller_variants
-from splitbrain.harness.shrink.summary_record import Size
-from splitbrain.harness.shrink.worker_pool import RefusedError, measure_cpu_s
+from splitbrain.harness.generator.explicit import ScheduledOperation
+from splitbrain.harness.replay import timeline
+from splitbrain.harness.replay.artefact import read_artefact
+from splitbrain.harness.replay.recurrence import find_recurrence
+from splitbrain.harness.run.launch import run_test
+from splitbrain.harness.shrink import variants
+from splitbrain.harness.shrink.pool import RefusedError, measure_cpu_s
+from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory
-from splitbrain.harness.stored_runs.saved_run import load_results
+from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.test import Test
-from splitbrain.harness.validate_test import validate_test
+from splitbrain.harness.validation import validate_test
 
 _SHORT_RECOVERY_S = 6.0
 """The recovery limit of the first try. A test that fails and does not recover is rerun with the full limit."""
@@ -91,8 +91,8 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproductio
             return try_candidate(target, test, hurry=False)
         # Programs see the status requests that choose a target, so resolving the targets would change their run.
         windows = test.schedule if has_programs and test.schedule is not None else read_artefact(run).schedule
-        explicit_test = smaller_variants.make_explicit(test, windows, issued)
-        at_ns, leader = violation_ns(run, target), failure_timeline.first_leader(run)
+        explicit_test = variants.make_explicit(test, windows, issued)
+        at_ns, leader = violation_ns(run, target), timeline.first_leader(run)
     faults = max(len(test.schedule or ()), len(results.faults))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
     caveat = _find_caveat(test, results)
@@ -109,15 +109,15 @@ def _shorten_recovery(test: Test) -> Test:
 def violation_ns(run: Path, target: Target) -> int | None:
     """Return the time of a run's violation, relative to the start of its schedule. Raises `BadRecord`."""
     results = load_results(run)
-    at_s = failure_timeline.violation_s(results.with_failure_first(target.signature), target.signature.checker)
+    at_s = timeline.violation_s(results.with_failure_first(target.signature), target.signature.checker)
     return None if at_s is None else int(min(max(at_s * 1e9 - (results.began_ns or 0), 0), 1e18))
 
 
 def first_leader(test: Test) -> str | None:
     """Return the node that leads when the test begins, by simulating it without faults and operations."""
     with tempfile.TemporaryDirectory() as scratch:
-        _simulate(smaller_variants.with_faults(replace(test, operations=()), (), 1), Path(scratch))
-        return failure_timeline.first_leader(Path(scratch))
+        _simulate(variants.with_faults(replace(test, operations=()), (), 1), Path(scratch))
+        return timeline.first_leader(Path(scratch))
 
 
 def _find_caveat(test: Test, results: Results) -> str | None:

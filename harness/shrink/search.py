@@ -18,12 +18,12 @@ from msgspec.structs import replace
 
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.shrink import smaller_variants
+from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.attempt import Reproduction, first_leader, try_candidate
-from splitbrain.harness.shrink.original_as_simulated_test import Original
-from splitbrain.harness.shrink.random_candidates import MIN_NODES, generate_candidate
-from splitbrain.harness.shrink.summary_record import Ending, Size, Summary
-from splitbrain.harness.shrink.worker_pool import WorkerPool
+from splitbrain.harness.shrink.candidates import MIN_NODES, generate_candidate
+from splitbrain.harness.shrink.original import Original
+from splitbrain.harness.shrink.pool import WorkerPool
+from splitbrain.harness.shrink.summary import Ending, Size, Summary
 from splitbrain.harness.test import Test
 
 _TARGET_SIZE = {"faults": 3, "operations": 12, "nodes": 4}
@@ -153,7 +153,7 @@ class SimulatorSearch:
 
     def _generate_reruns(self, recorded: Test) -> Iterator[Test]:
         """Yield the whole test with other seeds. Other nodes lead then, so the faults choose new targets."""
-        test = smaller_variants.with_faults(recorded, smaller_variants.clear_targets(recorded.schedule or ()))
+        test = variants.with_faults(recorded, variants.clear_targets(recorded.schedule or ()))
         return (replace(test, seed=self._random.randrange(1, 100_000)) for _ in count())
 
     # -- reducing it
@@ -174,20 +174,20 @@ class SimulatorSearch:
 
     def _list_steps(self, seeds: int) -> list[Step]:
         return [
-            lambda current: smaller_variants.truncate(current.explicit_test, current.at_ns),
+            lambda current: variants.truncate(current.explicit_test, current.at_ns),
             lambda current: [current.explicit_test],
-            self._make_step(smaller_variants.fewer_keys),
-            self._make_step(smaller_variants.fewer_faults, seeds),
+            self._make_step(variants.fewer_keys),
+            self._make_step(variants.fewer_faults, seeds),
             partial(self._remove_nodes, seeds),
-            self._make_step(smaller_variants.fewer_kinds),
-            self._make_step(smaller_variants.fewer_operations),
-            self._make_step(smaller_variants.simpler_operations),
-            self._make_step(smaller_variants.fewer_clients),
-            self._make_step(smaller_variants.fewer_settings),
-            self._make_step(smaller_variants.shorter_gaps),
-            self._make_step(smaller_variants.rounder_times),
+            self._make_step(variants.fewer_kinds),
+            self._make_step(variants.fewer_operations),
+            self._make_step(variants.simpler_operations),
+            self._make_step(variants.fewer_clients),
+            self._make_step(variants.fewer_settings),
+            self._make_step(variants.shorter_gaps),
+            self._make_step(variants.rounder_times),
             lambda current: (
-                self._make_step(smaller_variants.fewer_operations, seeds)(current)
+                self._make_step(variants.fewer_operations, seeds)(current)
                 if _list_oversized_parts(current.size)
                 else ()
             ),
@@ -212,13 +212,13 @@ class SimulatorSearch:
         test = failure.explicit_test
         leader, *others = sorted(test.nodes, key=lambda node: node != failure.leader)
         for size in range(MIN_NODES, min(len(test.nodes), 6) if _is_cheap(failure) else 0):
-            yield smaller_variants.restrict_to_nodes(test, test.nodes[:size])
+            yield variants.restrict_to_nodes(test, test.nodes[:size])
             for seed in islice(
-                self._find_seeds_led_by("n1", smaller_variants.restrict_to_nodes(test, test.nodes[:size])), seeds
+                self._find_seeds_led_by("n1", variants.restrict_to_nodes(test, test.nodes[:size])), seeds
             ):
                 for _ in range(4):
                     yield replace(
-                        smaller_variants.restrict_to_nodes(test, [leader, *self._random.sample(others, size - 1)]),
+                        variants.restrict_to_nodes(test, [leader, *self._random.sample(others, size - 1)]),
                         seed=seed,
                     )
 
@@ -246,7 +246,7 @@ class SimulatorSearch:
         end_s = self._search_s + self._budget_s * _RESERVED_SHARE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
             best, has_redundant_fault, undecided = self.best, False, self._pool.undecided
-            for test in smaller_variants.without_each_fault(best.test):
+            for test in variants.without_each_fault(best.test):
                 call = partial(try_candidate, self._target, test, hurry=False)
                 (failure,) = self._pool.map([call], end_s - self._pool.cpu_s)
                 if self._pool.cpu_s >= end_s:

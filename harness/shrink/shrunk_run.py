@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.replay_command_line import replay_command
-from splitbrain.harness.run.failure_timeline import timeline
-from splitbrain.harness.run.judge import Results
-from splitbrain.harness.shrink.summary_record import SUMMARY, Summary
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.replay.command import replay_command
+from splitbrain.harness.replay.timeline import timeline
+from splitbrain.harness.shrink.summary import SUMMARY, Summary
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, save
-from splitbrain.harness.stored_runs.saved_run import load_results
+from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.test import Test
 
 

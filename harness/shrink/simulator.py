@@ -10,18 +10,18 @@ from msgspec.structs import replace
 
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import shell
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.run.build_and_run import run_test
-from splitbrain.harness.run.failure_timeline import find_earlier_violations
+from splitbrain.harness.replay.timeline import find_earlier_violations
+from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.shrink.attempt import Target
-from splitbrain.harness.shrink.original_as_simulated_test import Original
-from splitbrain.harness.shrink.program_search import ProgramSearch
+from splitbrain.harness.shrink.original import Original
+from splitbrain.harness.shrink.pool import WorkerPool, measure_cpu_s
+from splitbrain.harness.shrink.programs import ProgramSearch
 from splitbrain.harness.shrink.search import SimulatorSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
-from splitbrain.harness.shrink.summary_record import Summary
-from splitbrain.harness.shrink.worker_pool import WorkerPool, measure_cpu_s
+from splitbrain.harness.shrink.summary import Summary
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, Say
-from splitbrain.harness.stored_runs.saved_run import load_results
+from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.test import Test
 
 Status = Callable[[str], AbstractContextManager[Say]]

@@ -10,23 +10,23 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from splitbrain.harness.define_test import fix_tuning, with_schedule
+from splitbrain.harness.definition import fix_tuning, with_schedule
 from splitbrain.harness.environments import AUTO
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.run import choose_environment
-from splitbrain.harness.run.refuse_untrusted_options import with_code, with_sensitive_settings
-from splitbrain.harness.run.replay_artefact import Artefact, build_replay_test
-from splitbrain.harness.shrink.original_as_simulated_test import RecordedFailure, to_original
+from splitbrain.harness.replay.artefact import Artefact, build_replay_test
+from splitbrain.harness.replay.trust import with_code, with_sensitive_settings
+from splitbrain.harness.run.environment import choose
+from splitbrain.harness.shrink.original import RecordedFailure, to_original
 from splitbrain.harness.shrink.real_nodes.workflow import shrink_to_scenario
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.simulator import Status, run_search, save_shrunk_run
-from splitbrain.harness.shrink.summary_record import Summary
+from splitbrain.harness.shrink.summary import Summary
 from splitbrain.harness.store import RunDirectory, Say, claim_directory, create_run_directory
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.test import Test
-from splitbrain.harness.validate_test import validate_test
+from splitbrain.harness.validation import validate_test
 
 _ENVIRONMENTS = ("local", "docker")
 """Where splitbrain can start fresh clusters of any system."""
@@ -84,7 +84,7 @@ def _uses_simulator(recorded: Test, request: Request) -> bool:
 def _confirm_test(artefact: Artefact, request: Request) -> Test:
     """Return the recorded test for fresh clusters, with the code and settings of the user. Raises `UsageError`."""
     recorded = with_code(artefact.definition, request.system, request.workload)
-    environment = choose_environment.choose(AUTO)[0] if request.environment == AUTO else request.environment
+    environment = choose(AUTO)[0] if request.environment == AUTO else request.environment
     environment = environment or recorded.environment
     if environment not in _ENVIRONMENTS:
         problem = f"{short(recorded.system)} is shrunk on fresh clusters, which --env {short(environment)} cannot start"
@@ -92,7 +92,7 @@ def _confirm_test(artefact: Artefact, request: Request) -> Test:
     test = build_replay_test(replace(artefact, definition=recorded), environment, 0)
     test = validate_test(with_sensitive_settings(test, environment, request.settings), runs_own_code=True)
     validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)
-    choose_environment.choose(environment)
+    choose(environment)
     return replace(fix_tuning(test), fail_fast=UNSET)
 
 

@@ -15,18 +15,18 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.sim_programs.escape_errors import CannotSimulate
+from splitbrain.harness.environments.sim.programs.escapes import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.smoke_test import client_steps, node_steps
-from splitbrain.harness.smoke_test.shared_cluster import Fixture
-from splitbrain.harness.smoke_test.step_exceptions import NotApplicable, StepFailed, StepSkipped
+from splitbrain.harness.smoke_test import clients, nodes
+from splitbrain.harness.smoke_test.cluster import Fixture
+from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
-from splitbrain.harness.systems.user_client_wrapper import BrokenClients
+from splitbrain.harness.systems.wrapper import BrokenClients
 from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -66,19 +66,19 @@ class Step(NamedTuple):
 
 
 STEPS = (
-    Step("start", node_steps.check_start),
-    Step("read", client_steps.check_read, ("start",), frozenset({"read"})),
-    Step("write", client_steps.check_write, ("start",), frozenset({"write"})),
-    Step("read back", client_steps.check_read_back, ("read", "write"), frozenset({"read", "write"})),
-    Step("cas", client_steps.check_cas, ("read",), frozenset({"read", "cas"})),
-    Step("versions", client_steps.check_versions, ("read back",), frozenset({"read", "write"})),
-    Step("compete", client_steps.check_concurrent_clients, ("start", "read", "write")),
-    Step("data", node_steps.check_data_directory, ("start",)),
-    Step("close", client_steps.check_close, ("start",)),
-    Step("command", node_steps.check_command, ("start",)),
-    Step("kill", node_steps.check_kill, ("command",)),
-    Step("pause", node_steps.check_pause, ("command",)),
-    Step("errors", client_steps.check_errors, ("start", "read", "write")),
+    Step("start", nodes.check_start),
+    Step("read", clients.check_read, ("start",), frozenset({"read"})),
+    Step("write", clients.check_write, ("start",), frozenset({"write"})),
+    Step("read back", clients.check_read_back, ("read", "write"), frozenset({"read", "write"})),
+    Step("cas", clients.check_cas, ("read",), frozenset({"read", "cas"})),
+    Step("versions", clients.check_versions, ("read back",), frozenset({"read", "write"})),
+    Step("compete", clients.check_concurrent_clients, ("start", "read", "write")),
+    Step("data", nodes.check_data_directory, ("start",)),
+    Step("close", clients.check_close, ("start",)),
+    Step("command", nodes.check_command, ("start",)),
+    Step("kill", nodes.check_kill, ("command",)),
+    Step("pause", nodes.check_pause, ("command",)),
+    Step("errors", clients.check_errors, ("start", "read", "write")),
 )
 
 _COMPETE_S = 1.5
@@ -153,7 +153,7 @@ class SmokeTest(Session):
         """
         if step not in (STEPS[0], STEPS[-1]):  # the last step kills the nodes itself
             try:
-                await node_steps.check_command(fixture)
+                await nodes.check_command(fixture)
             except StepFailed as ended:
                 return str(ended)
         return None

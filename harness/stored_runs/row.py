@@ -7,12 +7,12 @@ from enum import StrEnum
 
 import msgspec
 
-from splitbrain.checkers.client_metrics import Statistics
+from splitbrain.checkers.metrics import Statistics
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
-from splitbrain.harness.stored_runs.upgrade_legacy_records import Spellings
-from splitbrain.harness.untrusted_files import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.legacy import Spellings
+from splitbrain.harness.untrusted import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
 
 
 class Outcome(StrEnum):

@@ -13,12 +13,12 @@ SYSTEMS: OpenRegistry[System] = OpenRegistry(
     "system",
     "splitbrain.harness.systems.base:System",
     {
-        "raft": "splitbrain.harness.systems.raft:Raft",
-        "etcd": "splitbrain.harness.systems.etcd:Etcd",
-        "redis": "splitbrain.harness.systems.redis:Redis",
-        "postgresql": "splitbrain.harness.systems.postgresql:PostgreSQL",
-        "zookeeper": "splitbrain.harness.systems.zookeeper:ZooKeeper",
-        "nats": "splitbrain.harness.systems.nats:Nats",
+        "raft": "splitbrain.harness.systems.builtin.raft:Raft",
+        "etcd": "splitbrain.harness.systems.builtin.etcd:Etcd",
+        "redis": "splitbrain.harness.systems.builtin.redis:Redis",
+        "postgresql": "splitbrain.harness.systems.builtin.postgresql:PostgreSQL",
+        "zookeeper": "splitbrain.harness.systems.builtin.zookeeper:ZooKeeper",
+        "nats": "splitbrain.harness.systems.builtin.nats:Nats",
     },
 )
 

@@ -8,14 +8,14 @@ from pathlib import Path
 from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, HistoryError, Operation
-from splitbrain.checkers.isolation_result import IsolationAnomaly
+from splitbrain.checkers.isolation import IsolationAnomaly
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.property_models import is_property_model
+from splitbrain.checkers.models.properties import is_property_model
 from splitbrain.checkers.result import Verdict
-from splitbrain.checkers.svg.violation_image import render_svg
+from splitbrain.checkers.svg.image import render_svg
 from splitbrain.checkers.violation import Violation
 from splitbrain.harness.escape import shell
-from splitbrain.harness.testing.history_recorder import Recorder
+from splitbrain.harness.testing.recorder import Recorder
 
 VIOLATION_ATTRIBUTE = "splitbrain_violation"
 """The attribute of the AssertionError that holds the violation, which the pytest plugin draws."""

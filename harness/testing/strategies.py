@@ -26,11 +26,11 @@ from splitbrain.checkers.history import Operation, Status
 from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.fault import Fault
-from splitbrain.harness.nemesis.nemesis_option import list_adapter_faults
+from splitbrain.harness.nemesis.option import list_adapter_faults
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
-from splitbrain.harness.run.choose_environment import list_simulated_kinds
+from splitbrain.harness.run.environment import list_simulated_kinds
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 
 _NS_PER_MS = 1_000_000
 _DRAWS = 8

@@ -1,6 +1,6 @@
 """The workload `lock`: owners acquire and release locks, whether or not they hold them.
 
-If the system returns fencing tokens, locks may have leases; `checkers.models.locks` has the rules. An owner is a
+If the system returns fencing tokens, locks may have leases; `checkers.models.lock` has the rules. An owner is a
 worker, not a process. After an indeterminate `acquire`, the worker continues under the same name, so it can release the
 lock that it may hold. Otherwise a lock without leases would soon be held forever.
 """
@@ -20,8 +20,8 @@ from splitbrain.harness.generator import Generator, Stagger, clients, operations
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.systems.client import Client, Indefinite
-from splitbrain.harness.workloads.random_operations_base import ObjectWorkload
-from splitbrain.harness.workloads.rate_and_worker_groups import Pace
+from splitbrain.harness.workloads.objects import ObjectWorkload
+from splitbrain.harness.workloads.pace import Pace
 
 MIN_REFUSALS = 3
 """How often a free lock must be refused in the final phase before that counts as a liveness failure."""

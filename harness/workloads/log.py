@@ -28,7 +28,7 @@ from splitbrain.harness.generator import (
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.systems.client import Client
 from splitbrain.harness.workloads.base import Workload
-from splitbrain.harness.workloads.rate_and_worker_groups import Pace
+from splitbrain.harness.workloads.pace import Pace
 
 
 class _AppendsAndPolls(Struct, frozen=True):

@@ -10,12 +10,12 @@ from random import Random
 
 from splitbrain.checkers import models
 from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.final_read import READ, check_eventually, check_with_final_read
 from splitbrain.checkers.history import History
-from splitbrain.checkers.models.property_models import EVENTUAL, FINAL_READ
-from splitbrain.checkers.require_final_read import READ, check_eventually, check_with_final_read
+from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
 from splitbrain.checkers.result import Result
 from splitbrain.harness.generator.context import Thread
-from splitbrain.harness.workloads.random_operations_base import ObjectWorkload
+from splitbrain.harness.workloads.objects import ObjectWorkload
 
 
 class Set(ObjectWorkload):

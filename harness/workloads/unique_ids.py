@@ -10,8 +10,8 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Result
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.generator.context import Thread
-from splitbrain.harness.workloads.random_operations_base import ObjectWorkload, RandomOperations
-from splitbrain.harness.workloads.rate_and_worker_groups import Pace
+from splitbrain.harness.workloads.objects import ObjectWorkload, RandomOperations
+from splitbrain.harness.workloads.pace import Pace
 
 
 class UniqueIds(ObjectWorkload):

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import History as History
     from splitbrain.checkers.history import HistoryError as HistoryError
     from splitbrain.checkers.history import Operation as Operation
-    from splitbrain.checkers.linearizability.explain_info_outcomes import unfinished as unfinished
+    from splitbrain.checkers.linearizability.indeterminate import unfinished as unfinished
     from splitbrain.checkers.models import ILLEGAL as ILLEGAL
     from splitbrain.checkers.models import Illegal as Illegal
     from splitbrain.checkers.models import Model as Model
@@ -37,52 +37,52 @@ if TYPE_CHECKING:
     from splitbrain.checkers.result import Result as Result
     from splitbrain.checkers.result import Verdict as Verdict
     from splitbrain.checkers.violation import Violation as Violation
-    from splitbrain.harness.environments.node_location import NodeLocation as NodeLocation
+    from splitbrain.harness.environments.location import NodeLocation as NodeLocation
     from splitbrain.harness.generator.context import Template as Template
-    from splitbrain.harness.generator.explicit_operations import ScheduledOperation as ScheduledOperation
+    from splitbrain.harness.generator.explicit import ScheduledOperation as ScheduledOperation
     from splitbrain.harness.generator.interpreter import Completion as Completion
     from splitbrain.harness.nemesis.explicit_schedule import FaultWindow as FaultWindow
     from splitbrain.harness.systems.base import NodeStatus as NodeStatus
     from splitbrain.harness.systems.base import System as System
+    from splitbrain.harness.systems.checks import Check as Check
     from splitbrain.harness.systems.client import Definite as Definite
     from splitbrain.harness.systems.client import Indefinite as Indefinite
     from splitbrain.harness.systems.client import Mismatch as Mismatch
     from splitbrain.harness.systems.client import Versioned as Versioned
-    from splitbrain.harness.systems.custom_check_base import Check as Check
-    from splitbrain.harness.systems.custom_fault_base import Fault as Fault
+    from splitbrain.harness.systems.faults import Fault as Fault
     from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
-    from splitbrain.harness.testing.history_recorder import Recorder as Recorder
+    from splitbrain.harness.testing.recorder import Recorder as Recorder
     from splitbrain.harness.testing.run import Run as Run
     from splitbrain.harness.testing.run import simulate as simulate
     from splitbrain.harness.workloads.base import Workload as Workload
-    from splitbrain.harness.workloads.random_operations_base import ObjectWorkload as ObjectWorkload
+    from splitbrain.harness.workloads.objects import ObjectWorkload as ObjectWorkload
 
     __version__: str
 
 _MODULES = {
     "checkers.budget": ("Budget",),
-    "checkers.linearizability.explain_info_outcomes": ("unfinished",),
+    "checkers.linearizability.indeterminate": ("unfinished",),
     "checkers.history": ("Event", "History", "HistoryError", "Operation"),
     "checkers.api": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),
     "checkers.models.model": ("Anomaly", "Projections"),
     "checkers.result": ("Result", "Verdict"),
     "checkers.violation": ("Violation",),
-    "harness.environments.node_location": ("NodeLocation",),
+    "harness.environments.location": ("NodeLocation",),
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),
-    "harness.generator.explicit_operations": ("ScheduledOperation",),
+    "harness.generator.explicit": ("ScheduledOperation",),
     "harness.nemesis.explicit_schedule": ("FaultWindow",),
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
-    "harness.systems.custom_check_base": ("Check",),
-    "harness.systems.custom_fault_base": ("Fault",),
+    "harness.systems.checks": ("Check",),
+    "harness.systems.faults": ("Fault",),
     "harness.testing.assertions": ("assert_linearizable",),
-    "harness.testing.history_recorder": ("Recorder",),
+    "harness.testing.recorder": ("Recorder",),
     "harness.testing.run": ("Run", "simulate"),
     "harness.version": ("__version__",),
     "harness.workloads.base": ("Workload",),
-    "harness.workloads.random_operations_base": ("ObjectWorkload",),
+    "harness.workloads.objects": ("ObjectWorkload",),
 }
 _MODULE_BY_NAME = {name: module for module, names in _MODULES.items() for name in names}
 """The module of each public name. It is imported on first use, so that `import splitbrain` is fast."""

@@ -21,6 +21,11 @@ PACKAGES = ("checkers", "harness", "raft_impl")
 _MOVED = {
     "splitbrain.checkers.model": "splitbrain.checkers.models.model",
     "splitbrain.harness.interpreter": "splitbrain.harness.generator.interpreter",
+    # Users may have extended a built-in adapter.
+    **{
+        f"splitbrain.harness.systems.{name}": f"splitbrain.harness.systems.builtin.{name}"
+        for name in ("raft", "etcd", "redis", "postgresql", "zookeeper", "nats")
+    },
 }
 
 

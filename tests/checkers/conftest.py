@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers.kernels.extension_loader import find_uncompiled
+from splitbrain.checkers.kernels.loader import find_uncompiled
 from support.kernel_forms import uncompiled
 
 

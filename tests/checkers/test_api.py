@@ -25,9 +25,9 @@ from splitbrain.checkers import (
     merge,
     models,
 )
-from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
+from splitbrain.checkers.linearizability.search.cache import get_state_table
 from splitbrain.checkers.models.hooks import Hooks
-from splitbrain.checkers.models.normalize_replies import normalize_replies
+from splitbrain.checkers.models.replies.normalize import normalize_replies
 from splitbrain.checkers.models.schema import NUMBER, Schema
 from support import ROOT
 

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, Event, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import ITEMS_PER_CLOCK_READ, BudgetExceededError, Meter
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
-from splitbrain.checkers.linearizability.engine_result import Answer
-from splitbrain.checkers.linearizability.explain_info_outcomes import unfinished
-from splitbrain.checkers.linearizability.search.transition_table_cache import clear_cache
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.linearizability.decision import Answer
+from splitbrain.checkers.linearizability.indeterminate import unfinished
+from splitbrain.checkers.linearizability.search.cache import clear_cache
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
 from support.sweeps import sweep
 

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.checkers.client_metrics import percentile, statistics
 from splitbrain.checkers.history.operation import NEMESIS, Event
+from splitbrain.checkers.metrics import percentile, statistics
 
 S = 1_000_000_000
 

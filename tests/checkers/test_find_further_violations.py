@@ -8,12 +8,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, Model, Operation, check, models
-from splitbrain.checkers.anomalies.violation_signature import find_violated_rule
+from splitbrain.checkers.anomalies.signature import find_violated_rule
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.find_further_violations import find_all_violations
-from splitbrain.checkers.linearizability.engine_result import Answer
+from splitbrain.checkers.further_violations import find_all_violations
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
-from splitbrain.checkers.lost_transaction_writes import find_lost_writes
+from splitbrain.checkers.lost_writes import find_lost_writes
 from splitbrain.checkers.models.anomaly_names import LABELS, AnomalyName
 
 

@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import pytest
 
-from splitbrain.harness.agent.exec_supervisor import MAX_OUTPUT_BYTES
+from splitbrain.harness.agent.processes.exec_supervisor import MAX_OUTPUT_BYTES
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.node_location import NodeLocation
+from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from support.environment_setup import REAL_FOR_AGENTS, RealGround, run_on_cluster
 from support.gossip import Gossip

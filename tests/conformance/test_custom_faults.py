@@ -13,11 +13,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from splitbrain.harness.environments.docker import run_resources
+from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
-from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.docker.resources import RUN_LABEL
+from splitbrain.harness.environments.local.environment import LocalEnvironment
 from support import SUPPORT
 from support.environment_setup import NODES
 from support.failpoint_store import SERVER
@@ -74,7 +74,7 @@ def attach():
     run = f"splitbrain-test-{secrets.token_hex(4)}"
 
     def start(client):
-        subnet = run_resources.create_network(client, run, None, internal=True)
+        subnet = resources.create_network(client, run, None, internal=True)
         for index, node in enumerate(NODES):
             endpoint = {run: client.api.create_endpoint_config(ipv4_address=str(subnet[11 + index]))}
             container = client.containers.create(
@@ -89,7 +89,7 @@ def attach():
             container.start()
 
     def remove(client):
-        for _, find, remove_one in run_resources.RESOURCE_KINDS:
+        for _, find, remove_one in resources.RESOURCE_KINDS:
             for name in find(client, run):
                 remove_one(client, name)
 

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from splitbrain.harness.agent.measurement_types import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Pair
 from splitbrain.harness.errors import EnvironmentFailure
 from support.environment_setup import FOR_AGENTS, NODES

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from support import stoppable_harness
 from support.leftovers import on_engine, processes_naming, things_labelled
 from support.sweeps import sweep
@@ -23,9 +23,7 @@ if TYPE_CHECKING:
 
 DEADLINE_S = 120.0
 POLL_S = 0.02
-NO_NAMESPACE = reexec_in_namespace.why_unavailable() or (
-    "already inside of one" if reexec_in_namespace.is_inside() else None
-)
+NO_NAMESPACE = namespaces.why_unavailable() or ("already inside of one" if namespaces.is_inside() else None)
 ENVIRONMENTS = [
     pytest.param("local", marks=pytest.mark.skipif(NO_NAMESPACE is not None, reason=str(NO_NAMESPACE))),
     pytest.param("docker", marks=pytest.mark.docker),

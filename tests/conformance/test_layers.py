@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.measurement_types import ClockShift, DiskLayerState
+from splitbrain.harness.agent.measurements import ClockShift, DiskLayerState
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment
 from support.environment_setup import REAL_FOR_AGENTS, RealGround, run_on_cluster
 from support.gossip import Gossip

@@ -13,16 +13,14 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from support.leftovers import processes_naming, things_labelled
 from support.waiting import eventually
 
 DEADLINE_S = 240.0
 POLL_S = 0.05
 NEVER_S = 3600
-NO_NAMESPACE = reexec_in_namespace.why_unavailable() or (
-    "already inside of one" if reexec_in_namespace.is_inside() else None
-)
+NO_NAMESPACE = namespaces.why_unavailable() or ("already inside of one" if namespaces.is_inside() else None)
 NEEDS_NAMESPACE = pytest.mark.skipif(NO_NAMESPACE is not None, reason=str(NO_NAMESPACE))
 LOCAL = pytest.param("local", marks=NEEDS_NAMESPACE)
 LOCAL_SLOW = pytest.param("local", marks=[NEEDS_NAMESPACE, pytest.mark.slow])

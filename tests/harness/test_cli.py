@@ -16,11 +16,11 @@ import pytest
 from splitbrain.checkers import formats
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.version import VERSION
 from support import ROOT

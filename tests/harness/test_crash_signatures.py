@@ -5,15 +5,15 @@ import asyncio
 import pytest
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness.agent.node_process import decode_exit_status
-from splitbrain.harness.failure_signature import all_signatures, legacy_signature
-from splitbrain.harness.run.describe_liveness_failures import crash_violation
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.judge import judge
-from splitbrain.harness.run.verdict_inputs import RunObservations
+from splitbrain.harness.agent.processes.tree import decode_exit_status
+from splitbrain.harness.checks.exits import Exit
+from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.liveness import crash_violation
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
-from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.testing.keywords import define_case
 
 ABORTED = -6
 

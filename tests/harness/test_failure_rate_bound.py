@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.failure_rate_bound import binomial_cdf, runs_needed, upper_bound
+from splitbrain.harness.failure_rate import binomial_cdf, runs_needed, upper_bound
 
 
 @pytest.mark.parametrize(

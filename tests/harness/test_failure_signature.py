@@ -10,12 +10,21 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import History, Operation, check
 from splitbrain.checkers.history import Event, display
-from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
-from splitbrain.checkers.raft.violation_kinds import Finding
+from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
+from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
-from splitbrain.harness.agent.measurement_types import ProcessExit
-from splitbrain.harness.failure_signature import (
+from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.checks.exits import Exit
+from splitbrain.harness.checks.history import check_history
+from splitbrain.harness.checks.liveness import (
+    crash_violation,
+    lasting_fault_violation,
+    unhealthy_violation,
+    unserved_violation,
+)
+from splitbrain.harness.checks.outcome import Check, Failure, failed_check
+from splitbrain.harness.signature import (
     Identity,
     Signature,
     legacy_signature,
@@ -24,15 +33,6 @@ from splitbrain.harness.failure_signature import (
     signature_of,
     without_details,
 )
-from splitbrain.harness.run.check_outcome import Check, Failure, failed_check
-from splitbrain.harness.run.describe_liveness_failures import (
-    crash_violation,
-    lasting_fault_violation,
-    unhealthy_violation,
-    unserved_violation,
-)
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.history_check import check_history
 from splitbrain.harness.systems.base import Problem
 
 
@@ -232,7 +232,7 @@ def test_no_signature_depends_on_what_is_printed(monkeypatch, model, operations,
     monkeypatch.setattr(Violation, "table", lambda self: "a window")
     monkeypatch.setattr(display, "format_value", lambda value, depth=0: "a value")
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.counterexample.find_and_confirm.format_sentence", lambda *_: "it cannot be"
+        "splitbrain.checkers.linearizability.counterexample.search.format_sentence", lambda *_: "it cannot be"
     )
     assert found(*operations, model=model) == signature
 

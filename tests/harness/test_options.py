@@ -7,17 +7,17 @@ import ast
 import msgspec
 import pytest
 
-from splitbrain.harness.campaign.expand_plan import expand_cells
-from splitbrain.harness.campaign.load_plan import load_plan
-from splitbrain.harness.campaign.plan_schema import Axes, Plan
+from splitbrain.harness.campaign.plan.expand import expand_cells
+from splitbrain.harness.campaign.plan.load import load_plan
+from splitbrain.harness.campaign.plan.schema import Axes, Plan
 from splitbrain.harness.cli import build_application
 from splitbrain.harness.commands.campaign import PlanOptions
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import DERIVED_FIELDS, OPTIONS, PLAN_KEYS, to_arguments
-from splitbrain.harness.replay_command_line import SENSITIVE_SETTINGS
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell, parse_run_command
+from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
+from splitbrain.harness.stored_runs.jobs import Cell, parse_run_command
 from splitbrain.harness.test import Test
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from support import ROOT
 
 CAMPAIGN_OPTIONS = [name for name in OPTIONS if name not in SENSITIVE_SETTINGS]

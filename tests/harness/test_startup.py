@@ -48,8 +48,8 @@ def test_nothing_heavy_is_loaded_to_say_what_there_is(statement, tmp_path):
 def test_a_simulated_run_loads_nothing_that_only_real_nodes_need(tmp_path):
     modules = loaded_by(command("run", "--env", "sim", "--nodes", "3", "--time-limit", "1", "--seed", "1"), tmp_path)
     assert not modules & {"asyncio", "ssl", "email", "importlib.metadata", "importlib.resources", "zipfile"}
-    assert not modules & {"docker", "paramiko", "pydantic", "rich", "splitbrain.harness.environments.local"}
-    assert "splitbrain.harness.environments.sim.environment" in modules
+    assert not modules & {"docker", "paramiko", "pydantic", "rich", "splitbrain.harness.environments.local.environment"}
+    assert "splitbrain.harness.environments.sim.raft.environment" in modules
 
 
 @pytest.mark.slow

@@ -15,12 +15,12 @@ from splitbrain import simulate
 from splitbrain.harness import swarm
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
-from splitbrain.harness.run.replay_artefact import build_artefact, build_replay_test, read_artefact
-from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.nemesis.option import parse_nemesis
+from splitbrain.harness.replay.artefact import build_artefact, build_replay_test, read_artefact
+from splitbrain.harness.systems.builtin.raft import Raft
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.validate_test import validate_test
+from splitbrain.harness.validation import validate_test
 from support import ROOT
 
 SEEDS = range(4 * len(swarm.PROFILES))

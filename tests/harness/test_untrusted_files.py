@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness import escape, untrusted_files
-from splitbrain.harness.untrusted_files import BadRecord, CodeName, Count, MissingRecord, RunPath, Word
+from splitbrain.harness import escape, untrusted
+from splitbrain.harness.untrusted import BadRecord, CodeName, Count, MissingRecord, RunPath, Word
 
 ANYTHING = st.text(st.characters(codec=None), max_size=60)
 
@@ -27,7 +27,7 @@ class Thing(msgspec.Struct):
 
 def reason_of(path: Path) -> str:
     with pytest.raises(BadRecord) as caught:
-        untrusted_files.load(path, Thing)
+        untrusted.load(path, Thing)
     assert str(caught.value).count("\n") == 0
     assert str(path) in str(caught.value)
     return caught.value.reason
@@ -58,7 +58,7 @@ def test_what_is_no_record_is_one_line(tmp_path, content, words):
 def test_brackets_in_a_text_are_not_nesting(tmp_path):
     path = tmp_path / "thing.json"
     path.write_text('{"name": "x", "more": "\\"%s"}' % ("[{" * 1000))
-    assert untrusted_files.load(path, Thing) == Thing("x")
+    assert untrusted.load(path, Thing) == Thing("x")
 
 
 def test_what_is_no_regular_file_is_not_opened(tmp_path):
@@ -69,7 +69,7 @@ def test_what_is_no_regular_file_is_not_opened(tmp_path):
     (tmp_path / "link").symlink_to("/dev/zero")
     assert reason_of(tmp_path / "link") == "a symbolic link"
     with pytest.raises(MissingRecord):
-        untrusted_files.read(tmp_path / "none" / "below")
+        untrusted.read(tmp_path / "none" / "below")
 
 
 def test_no_more_is_read_than_the_limit(tmp_path, monkeypatch):
@@ -99,7 +99,7 @@ def test_what_leads_out_is_not_inside(tmp_path):
     (root / "kept").mkdir(parents=True)
     (tmp_path / "away" / "run").mkdir(parents=True)
     (root / "out").symlink_to(tmp_path / "away")
-    assert untrusted_files.require_inside(root, root / "kept") == root / "kept"
+    assert untrusted.require_inside(root, root / "kept") == root / "kept"
     for path in (
         root,
         root / "out",
@@ -109,7 +109,7 @@ def test_what_leads_out_is_not_inside(tmp_path):
         root / "kept/../..",
     ):
         with pytest.raises(BadRecord):
-            untrusted_files.require_inside(root, path)
+            untrusted.require_inside(root, path)
 
 
 # -- escapes

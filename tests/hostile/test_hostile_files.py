@@ -24,12 +24,12 @@ import pytest
 from splitbrain.checkers.history import Event
 from splitbrain.harness import undo_log
 from splitbrain.harness.campaign.directory import Definition
-from splitbrain.harness.campaign.known_failures import Baseline
+from splitbrain.harness.campaign.gate.baseline import Baseline
 from splitbrain.harness.campaign.summary import Summary
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.cli import call
-from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.replay_artefact import Artefact
-from splitbrain.harness.stored_runs.job_and_row_files import Assignment
+from splitbrain.harness.replay.artefact import Artefact
+from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.test import Test
 from support import SUPPORT

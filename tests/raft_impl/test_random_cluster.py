@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.checkers.raft.check_traces import check_invariants
+from splitbrain.checkers.raft.check import check_invariants
 from support.sweeps import sweep
 
 ACTIONS = {"deliver": 560, "tick": 160, "request": 60, "sync": 200, "crash": 3, "start": 8, "cut": 3, "heal": 4}

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.client_metrics import Statistics
-from splitbrain.harness.campaign.known_failures import AcceptedFailure, Baseline
-from splitbrain.harness.failure_signature import Signature
+from splitbrain.checkers.metrics import Statistics
+from splitbrain.harness.campaign.gate.baseline import AcceptedFailure, Baseline
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import save
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 
 CELL = Cell(env="sim", nodes=3, nemesis="partition,kill")

@@ -14,13 +14,13 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.agent import layer_daemon_rpc
+from splitbrain.harness.agent import layer_rpc
 from splitbrain.harness.agent.disk_layer.backing_store import STORE_NAME, BackingStore
+from splitbrain.harness.agent.disk_layer.disk import Limits, VolatileDisk
+from splitbrain.harness.agent.disk_layer.file import File
 from splitbrain.harness.agent.disk_layer.inodes import Attributes, Directory
 from splitbrain.harness.agent.disk_layer.mount import find_obstacle
 from splitbrain.harness.agent.disk_layer.power_loss import lose_power
-from splitbrain.harness.agent.disk_layer.volatile_disk import Limits, VolatileDisk
-from splitbrain.harness.agent.disk_layer.volatile_file import File
 from support.waiting import eventually
 
 FILE, DIRECTORY = Attributes(stat.S_IFREG | 0o644, 0, 0), Attributes(stat.S_IFDIR | 0o755, 0, 0)
@@ -101,7 +101,7 @@ class MountedLayer:
         self.path = Path(f"/proc/{process.pid}/root{covered}")
 
     def call(self, verb, **arguments):
-        return layer_daemon_rpc.call(self.socket, verb, **arguments)
+        return layer_rpc.call(self.socket, verb, **arguments)
 
     def set_faults(self, sync_delay_ms=0, sync_error=False, full=False):
         self.call("set_faults", sync_delay_ms=sync_delay_ms, sync_error=sync_error, full=full)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Event, History, Operation, formats
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import HistoryError
-from splitbrain.checkers.history.hashable_values import Boolean
+from splitbrain.checkers.history.values import Boolean
 
 MS = 1_000_000
 

@@ -28,11 +28,11 @@ from tempfile import TemporaryDirectory
 from splitbrain.checkers import Budget, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.history import prefix_operations
+from splitbrain.checkers.linearizability.batch import KeyDecisions
+from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.key_decisions import KeyDecisions
 from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import (
     NAMES,
     coin,

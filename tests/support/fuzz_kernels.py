@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, check
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.kernels.extension_loader import find_uncompiled
-from splitbrain.checkers.linearizability.engine_result import Answer
-from splitbrain.checkers.linearizability.key_decisions import KeyDecisions
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.kernels.loader import find_uncompiled
+from splitbrain.checkers.linearizability.batch import KeyDecisions
+from splitbrain.checkers.linearizability.decision import Answer
+from splitbrain.checkers.linearizability.witness import replay
 from support import fuzz, fuzz_queues, isolation_oracle
 from support.checker_oracle import is_linearizable
 from support.kernel_forms import uncompiled

@@ -13,11 +13,11 @@ from random import Random
 
 from splitbrain.checkers import Budget, History, Model, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.engine_result import Answer
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.search import engine as search
-from splitbrain.checkers.linearizability.witness_replay import replay
-from splitbrain.checkers.models.queues_and_stack import QUEUES
+from splitbrain.checkers.linearizability.witness import replay
+from splitbrain.checkers.models.queue import QUEUES
 from support.generated_histories import a_queue, simulated, swapped
 
 MODELS = {name: models.get(name) for name in QUEUES}

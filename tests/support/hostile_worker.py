@@ -19,7 +19,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from splitbrain.harness.campaign.local_pool import FORK_SERVER_COMMAND
+from splitbrain.harness.campaign.pools.local import FORK_SERVER_COMMAND
 
 _WRITES = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
 _CHANGES = {

@@ -9,20 +9,18 @@ from importlib import import_module, reload
 import pytest
 
 from splitbrain import checkers
-from splitbrain.checkers.kernels import extension_loader
+from splitbrain.checkers.kernels import loader
 
 
 @cache
 def list_replacements():
     """Return (module, name, source form) for every name in the checker that refers to a compiled kernel."""
-    modules = [
-        import_module(found.name) for found in pkgutil.walk_packages(checkers.__path__, extension_loader.CHECKERS)
-    ]
-    names = dict.fromkeys(name for names in extension_loader.SOURCES.values() for name in names)
-    kernels = [sys.modules[extension_loader.CHECKERS + name] for name in names]
+    modules = [import_module(found.name) for found in pkgutil.walk_packages(checkers.__path__, loader.CHECKERS)]
+    names = dict.fromkeys(name for names in loader.SOURCES.values() for name in names)
+    kernels = [sys.modules[loader.CHECKERS + name] for name in names]
     loaded = {module: dict(vars(module)) for module in kernels}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(extension_loader, "load_extension", lambda _: None)
+        patch.setattr(loader, "load_extension", lambda _: None)
         sources = {name: value for module in loaded for name, value in vars(reload(module)).items()}
     for module, contents in loaded.items():
         vars(module).update(contents)
@@ -30,7 +28,7 @@ def list_replacements():
         (module, name, sources[value.__name__])
         for module in modules
         for name, value in vars(module).items()
-        if str(getattr(value, "__module__", "")).startswith(extension_loader.PACKAGE)
+        if str(getattr(value, "__module__", "")).startswith(loader.PACKAGE)
     ]
 
 
@@ -43,7 +41,7 @@ def uncompiled(same_engines=False):
     with pytest.MonkeyPatch.context() as patch:
         for module, name, source in list_replacements():
             patch.setattr(module, name, source)
-        patch.setattr(extension_loader, "explain_uncompiled", lambda: None)  # or pytest would advise compiling them
+        patch.setattr(loader, "explain_uncompiled", lambda: None)  # or pytest would advise compiling them
         if not same_engines:
-            patch.setattr(extension_loader, "load_extension", lambda _: None)
+            patch.setattr(loader, "load_extension", lambda _: None)
         yield

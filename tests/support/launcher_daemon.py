@@ -9,7 +9,7 @@ from functools import cache
 
 import pytest
 
-from splitbrain.harness.agent import layer_daemon_rpc
+from splitbrain.harness.agent import layer_rpc
 from splitbrain.harness.agent.launcher.probe import find_obstacle
 from support.waiting import eventually
 
@@ -24,7 +24,7 @@ class LauncherDaemon:
         self.directory, self.process, self.launch = directory, process, directory / "launch"
 
     def call(self, verb, **arguments):
-        return layer_daemon_rpc.call(self.directory / "launcher.sock", verb, **arguments)
+        return layer_rpc.call(self.directory / "launcher.sock", verb, **arguments)
 
     def set_clock(self, offset_ms=0, rate=1, strobe_ms=0):
         self.call("set_clock", offset_ms=offset_ms, rate=rate, strobe_ms=strobe_ms)

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 
 
 def run_command(directory: Path, *arguments: object) -> subprocess.CompletedProcess[str]:
     """Run `splitbrain` in that directory. Skips the test where local nodes cannot be started."""
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     command = [sys.executable, "-m", "splitbrain", *map(str, arguments)]
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=400, check=False)

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 _REEXECUTE = (
-    "import sys; from splitbrain.harness.environments.reexec_in_namespace import reexecute\n"
+    "import sys; from splitbrain.harness.environments.local.namespaces import reexecute\n"
     "sys.exit(reexecute(sys.argv[1:]))"
 )
 _END_S = 30.0

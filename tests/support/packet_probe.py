@@ -26,10 +26,9 @@ from dataclasses import asdict
 from random import Random
 from typing import TypedDict
 
-from agent.iptables_rules import loss_rules, queue_rules
-from agent.nfqueue import PacketQueue
-from agent.nfqueue_socket import QueueSocket
-from agent.traffic_shaping_model import Traffic
+from agent.network.nfqueue import PacketQueue, QueueSocket
+from agent.network.rules import loss_rules, queue_rules
+from agent.network.shaping import Traffic
 
 PORT = 7777
 CHAIN = "SB-wire"

@@ -8,7 +8,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from splitbrain import System
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 
 SERVER = """
 import json, os, signal, socket, sys, threading, time
@@ -96,7 +96,7 @@ def write_adapter(directory, body="pass", before=""):
     lines = [
         f"import sys; sys.path.insert(0, {__file__.rpartition('/')[0]!r})",
         "import quirky_system",
-        "from splitbrain.harness.systems.custom_check_base import Check",
+        "from splitbrain.harness.systems.checks import Check",
         before,
         f"class Adapter(quirky_system.Quirky):\n    {body}\n",
     ]
@@ -106,7 +106,7 @@ def write_adapter(directory, body="pass", before=""):
 
 def call_json(directory, *words):
     """Run a command that needs local nodes, and return the JSON object that it prints."""
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     command = [sys.executable, "-m", "splitbrain", *map(str, words), "--json"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, cwd=directory)

@@ -22,9 +22,9 @@ from splitbrain.harness.environments.base import (
     Node,
     NodeObservation,
 )
+from splitbrain.harness.systems.builtin.raft import Raft, RaftClient
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.systems.raft import Raft, RaftClient
+from splitbrain.harness.systems.cluster import Cluster
 from support.environment_setup import NODES, Ground
 
 T = TypeVar("T")

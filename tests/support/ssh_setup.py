@@ -9,7 +9,7 @@ from pathlib import Path
 
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.environments.ssh.environment import SshEnvironment
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 from support.environment_setup import KILL_AGENT, NODES, RealGround
 from support.machine_state import difference, look
 from support.sshd import Machine

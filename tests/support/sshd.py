@@ -27,16 +27,16 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.docker import run_resources
+from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive_context, context_digest
-from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
+from splitbrain.harness.environments.docker.resources import RUN_LABEL
+from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.ssh.connection import SshConnection
-from splitbrain.harness.environments.ssh.hosts_option import SshHost
-from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess
+from splitbrain.harness.environments.ssh.hosts import SshHost
+from splitbrain.harness.environments.ssh.login import SshAccess
 from support.leftovers import engine_client
 from support.waiting import eventually, only_builder
 
@@ -179,13 +179,11 @@ def no_namespaces() -> str | None:
     """Return in one line why machines in namespaces are not possible; None if they are."""
     if _SERVER is None:
         return "sshd is not installed: install the package openssh-server"
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         return reason
     stages = ("unshare", "--mount", "unshare", "--user", f"--map-user={_UID}", f"--map-group={_UID}", "--net")
     probe = [*stages, "--keep-caps", "unshare", "--pid", "--fork", "--mount", "--mount-proc", "true"]
-    outside = (
-        () if reexec_in_namespace.is_inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
-    )
+    outside = () if namespaces.is_inside() else ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork")
     try:
         subprocess.run([*outside, *probe], check=True, capture_output=True, text=True, timeout=DEADLINE_S)
     except subprocess.CalledProcessError as error:
@@ -300,7 +298,7 @@ def container_machines(nodes: tuple[Node, ...], directory: Path) -> Iterator[dic
         image = asyncio.run(_image())
     with engine_client() as client:
         try:
-            subnet = run_resources.create_network(client, run, None, internal=True)
+            subnet = resources.create_network(client, run, None, internal=True)
             machines = {}
             for index, node in enumerate(nodes, _FIRST_HOST):
                 keys = Keys.made(directory / node)
@@ -311,10 +309,10 @@ def container_machines(nodes: tuple[Node, ...], directory: Path) -> Iterator[dic
                 eventually("sshd listens", partial(answers, machine.address), DEADLINE_S)
             yield machines
         finally:
-            for container in run_resources.list_containers(client, run):
-                run_resources.remove_container(client, container)
-            for network in run_resources.list_networks(client, run):
-                run_resources.remove_network(client, network)
+            for container in resources.list_containers(client, run):
+                resources.remove_container(client, container)
+            for network in resources.list_networks(client, run):
+                resources.remove_network(client, network)
 
 
 def _start_container(client: DockerClient, run: str, image: str, machine: Machine) -> None:

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from splitbrain.harness import cli
-from splitbrain.harness.environments import reexec_in_namespace
 from splitbrain.harness.environments.base import FaultActions
-from splitbrain.harness.nemesis.faults.kill import ProcessInjection
-from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.nemesis.faults.process import ProcessInjection
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.run import session
 from splitbrain.harness.undo_log import FileUndoLog
 
@@ -66,8 +66,8 @@ def make_stopping(injection: type[Injection]) -> None:
 
 
 def main() -> None:
-    if "local" in sys.argv and not reexec_in_namespace.is_inside():
-        sys.exit(reexec_in_namespace.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
+    if "local" in sys.argv and not namespaces.is_inside():
+        sys.exit(namespaces.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
     session.FileUndoLog = StoppingLedger
     for injection in {*Injection.__subclasses__(), *ProcessInjection.__subclasses__()} - {ProcessInjection}:
         make_stopping(injection)

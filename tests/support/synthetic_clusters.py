@@ -8,16 +8,16 @@ from random import Random
 import pytest
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.measurement_types import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
+from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.random_schedule import random_request
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
-from splitbrain.harness.nemesis.select_faults import RecurringFault
+from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import ClusterView, Trigger
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
+from splitbrain.harness.systems.cluster import ClusterObservation
 
 MS = 1_000_000
 FIVE = ("n1", "n2", "n3", "n4", "n5")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from splitbrain.checkers.raft.check_traces import check_invariants
+from splitbrain.checkers.raft.check import check_invariants
 from splitbrain.checkers.result import Verdict
 
 NODES = ("n1", "n2", "n3")

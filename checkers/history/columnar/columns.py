@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, gather, renumber
-from splitbrain.checkers.history.columnar.encode_and_pair_kernels import find_pending, select_events
+from splitbrain.checkers.history.columnar.arrays import as_words, gather, renumber
+from splitbrain.checkers.history.columnar.kernels import find_pending, select_events
 from splitbrain.checkers.history.operation import NEVER, Key, Operation, kind_key
 from splitbrain.checkers.kernels.c_types import make_array
 
@@ -19,7 +19,7 @@ MAX_CACHED_OPERATIONS: Final = 50_000  # longer histories build an Operation on 
 
 
 class LazyOperations(Sequence[Operation]):
-    """A sequence that builds each operation on access, for long histories. See `columnar.lazy_operations`."""
+    """A sequence that builds each operation on access, for long histories. See `columnar.operations`."""
 
     @abstractmethod
     def at(self, indexes: Sequence[int]) -> "LazyOperations":

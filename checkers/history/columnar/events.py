@@ -2,7 +2,7 @@
 
 Readers add events in batches. The events are then ordered and paired, which also validates them. An operation is
 represented by the event numbers of its invocation and its completion, from which
-`checkers.history.columnar.lazy_operations` builds an `Operation` on demand.
+`checkers.history.columnar.operations` builds an `Operation` on demand.
 """
 
 from array import array
@@ -16,12 +16,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible
-from splitbrain.checkers.history.columnar import encode_and_pair_kernels as k
+from splitbrain.checkers.history.columnar import kernels as k
 from splitbrain.checkers.history.columnar.codes import FAIL, INFO, INVOKE, NONE_CODE, OK, TYPE, TYPE_BITS, UNSET_CODE
-from splitbrain.checkers.history.columnar.value_table import ValueTable
+from splitbrain.checkers.history.columnar.values import ValueTable
 from splitbrain.checkers.history.display import UPDATES
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.history.hashable_values import PLAIN, NotAValueError, exact_key
+from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.operation import (
     MISSING,
     NEMESIS,
@@ -31,12 +30,8 @@ from splitbrain.checkers.history.operation import (
     Key,
     is_mismatch,
 )
-from splitbrain.checkers.history.timestamp_parser import (
-    EXPECTED_TIME_FORMAT,
-    TimeFormats,
-    parse_timestamp,
-    to_nanoseconds,
-)
+from splitbrain.checkers.history.timestamps import EXPECTED_TIME_FORMAT, TimeFormats, parse_timestamp, to_nanoseconds
+from splitbrain.checkers.history.values import PLAIN, NotAValueError, exact_key
 from splitbrain.checkers.kernels.c_types import Words, make_array
 
 if TYPE_CHECKING:

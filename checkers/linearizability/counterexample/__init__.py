@@ -1,1 +1,1 @@
-"""Reduce a history that is not linearizable to a small counterexample. Start reading at `find_and_confirm`."""
+"""Reduce a history that is not linearizable to a small counterexample. Start reading at `search`."""

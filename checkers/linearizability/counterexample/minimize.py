@@ -4,7 +4,7 @@ Only deletions that preserve linearizability are allowed, so that no operation i
 
 - single reads;
 - all operations on a connected group of values;
-- everything before a blind write (see `trim_before_blind_write`);
+- everything before a blind write (see `blind_writes`);
 - the first matched pairs of a lock or queue (see `minimize`);
 - anything at all, if the history is checked against the model's `with_gaps` variant.
 
@@ -31,11 +31,11 @@ from msgspec import UNSET
 
 from splitbrain.checkers.budget import Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
+from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.linearizability.blind_writes import cut_at, find_cut_points, find_latest_failing_cut
+from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.trim_before_blind_write import cut_at, find_cut_points, find_latest_failing_cut
 from splitbrain.checkers.models import Model, State, cas_argument
 from splitbrain.checkers.models.hooks import hooks_of
 

@@ -1,11 +1,11 @@
 """The engine for queues and stacks of unique values: one sweep over the events, without a search.
 
-`queue_kernel` and `stack_kernel` prove their answers, and `sweep_common` defines the terms. Two cases need care:
+`queue_kernel` and `stack_kernel` prove their answers, and `sweep` defines the terms. Two cases need care:
 
 - Values that were added more than once are omitted. A linearizable history stays linearizable without all operations on
   a value, so a contradiction among the others counts, but an order of the others proves nothing.
 - In stacks and priority queues, removals may compete for the indeterminate removals that unblock them. If the sweep
-  fails after such a conflict but succeeds on credit (see `sweep_common.can_remove_leftovers`), it is repeated with the
+  fails after such a conflict but succeeds on credit (see `sweep.can_remove_leftovers`), it is repeated with the
   less urgent removal delayed.
 """
 
@@ -16,18 +16,18 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers.budget import BudgetExceededError, Meter, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.bulk_array_helpers import as_words, renumber
+from splitbrain.checkers.history.columnar.arrays import as_words, renumber
 from splitbrain.checkers.history.columnar.codes import NONE_CODE
-from splitbrain.checkers.history.columnar.lazy_operations import RecordedOperations
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import format_value, format_values
-from splitbrain.checkers.history.hashable_values import PLAIN
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.history.operation_phrases import describe_operation
+from splitbrain.checkers.history.phrases import describe_operation
+from splitbrain.checkers.history.values import PLAIN
 from splitbrain.checkers.kernels.c_types import WORD_BYTES, Words, make_array
-from splitbrain.checkers.linearizability.engine_result import QUEUE_ENGINE, Answer, Decision
+from splitbrain.checkers.linearizability.decision import QUEUE_ENGINE, Answer, Decision
 from splitbrain.checkers.linearizability.queue import queue_kernel, stack_kernel
-from splitbrain.checkers.linearizability.queue import sweep_common as k
-from splitbrain.checkers.linearizability.queue.sweep_common import (
+from splitbrain.checkers.linearizability.queue import sweep as k
+from splitbrain.checkers.linearizability.queue.sweep import (
     ADD,
     FIFO,
     IGNORED,
@@ -40,7 +40,7 @@ from splitbrain.checkers.linearizability.queue.sweep_common import (
 )
 from splitbrain.checkers.models import Model, ModelError, State
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
-from splitbrain.checkers.models.queues_and_stack import priority_key, starts_empty
+from splitbrain.checkers.models.queue import priority_key, starts_empty
 
 DISCIPLINES = {"queue": FIFO, "stack": LIFO, "priority-queue": PRIORITY, "unordered-queue": UNORDERED}
 
@@ -53,7 +53,7 @@ WHY_BLOCKING = {k.FIFO: "had been enqueued first", k.LIFO: "was on top of it", k
 
 
 class QueueRows(NamedTuple):
-    """The input of `sweep_common`. Values are numbered from 1 to at most the number of operations; null is 0."""
+    """The input of `sweep`. Values are numbered from 1 to at most the number of operations; null is 0."""
 
     discipline: int
     role: Words

@@ -12,15 +12,15 @@ linearized by its return cannot be linearized at all. If all are linearized, the
 
 Leftovers are removed when nothing else blocks a dequeue. Without priorities, a dequeue that one leftover blocks is
 blocked by all older ones, so removing the oldest never wastes an indeterminate dequeue. With priorities it may: see
-`sweep_common.can_remove_leftovers`.
+`sweep.can_remove_leftovers`.
 """
 
 from dataclasses import dataclass
 
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import Word, Words
-from splitbrain.checkers.linearizability.queue.min_heap import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
-from splitbrain.checkers.linearizability.queue.sweep_common import (
+from splitbrain.checkers.linearizability.queue.heap import KEY_SHIFT, NUMBER, count_below, heap_pop, heap_push
+from splitbrain.checkers.linearizability.queue.sweep import (
     ADD,
     EMPTY,
     IGNORED,

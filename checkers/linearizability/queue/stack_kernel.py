@@ -14,16 +14,16 @@ and was pushed after the period began. Likewise, a pop that found the stack empt
 certainly present throughout.
 
 Leftovers have no deadline. Those that join a block need indeterminate pops when it is popped
-(`sweep_common.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that
+(`sweep.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that
 found the stack empty.
 """
 
 from dataclasses import dataclass
 
 from splitbrain.checkers.history.operation import NEVER
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import Word, Words
-from splitbrain.checkers.linearizability.queue.sweep_common import (
+from splitbrain.checkers.linearizability.queue.sweep import (
     ADD,
     EMPTY,
     IGNORED,

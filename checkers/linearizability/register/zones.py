@@ -21,22 +21,12 @@ import msgspec
 
 from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.columnar.bulk_array_helpers import (
-    as_words,
-    gather,
-    indexes_where,
-    renumber,
-    sort_indexes,
-)
+from splitbrain.checkers.history.columnar.arrays import as_words, gather, indexes_where, renumber, sort_indexes
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.kernels.c_types import Words, make_array
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.register import zones_kernel as k
-from splitbrain.checkers.linearizability.register.encode_operations import (
-    BLIND_FAILED_CAS,
-    FAILED_CAS,
-    encode_operations,
-)
+from splitbrain.checkers.linearizability.decision import Answer, Decision
+from splitbrain.checkers.linearizability.register import kernel as k
+from splitbrain.checkers.linearizability.register.encoding import BLIND_FAILED_CAS, FAILED_CAS, encode_operations
 from splitbrain.checkers.models import Model, State
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
 

@@ -4,21 +4,17 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history import History
-from splitbrain.checkers.kernels.extension_loader import is_compiled
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch, Precheck
-from splitbrain.checkers.linearizability.search.frontier_kernel_wrapper import (
-    BYTES_PER_KIND,
-    MemoryBudgetError,
-    require_memory,
-)
-from splitbrain.checkers.linearizability.search.state_strings import StringStates
-from splitbrain.checkers.linearizability.search.transition_table_cache import get_state_table
-from splitbrain.checkers.linearizability.search.vector_state_bytecode import VectorStates
+from splitbrain.checkers.kernels.loader import is_compiled
+from splitbrain.checkers.linearizability.decision import Answer, Decision
+from splitbrain.checkers.linearizability.search.cache import get_state_table
+from splitbrain.checkers.linearizability.search.driver import FrontierSearch, Precheck
+from splitbrain.checkers.linearizability.search.frontier import BYTES_PER_KIND, MemoryBudgetError, require_memory
+from splitbrain.checkers.linearizability.search.strings import StringStates
+from splitbrain.checkers.linearizability.search.vectors import VectorStates
 from splitbrain.checkers.models import Model
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
+    from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 
 
 def decide(history: History, model: Model, meter: Meter, precheck: Precheck | None) -> Decision:
@@ -65,7 +61,7 @@ def _create_search(history: History, model: Model, meter: Meter, precheck: Prech
     source = vectors or StringStates.for_history(history, model) or get_state_table(history, model)
 
     def create_dfs() -> "DepthFirstSearch":
-        from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
+        from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 
         return DepthFirstSearch(history, model, vectors)
 

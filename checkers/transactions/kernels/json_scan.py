@@ -8,9 +8,9 @@ errors.
 from dataclasses import dataclass
 
 from splitbrain.checkers.history.columnar.codes import INFO, KIND_BITS, OK, TYPE
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import Bool, Bytes, HalfWords, Word, Words, make_array
-from splitbrain.checkers.transactions.kernels.read_flaws_and_dependencies import NONE, READ, UNANSWERED, WRITE, Table
+from splitbrain.checkers.transactions.kernels.dependencies import NONE, READ, UNANSWERED, WRITE, Table
 
 OPEN, CLOSE, COMMA, QUOTE, BACKSLASH, SPACE, ZERO, NINE, LETTER_N = b'[],"\\ 09n'
 # the names of steps, as `scan_word` packs them

@@ -16,19 +16,10 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from ..launcher.seccomp_notifications import (
-    Abi,
-    Action,
-    Condition,
-    Notification,
-    Rule,
-    SystemCall,
-    argument_equals,
-    argument_is_null,
-)
-from .shared_page import MONOTONIC, REALTIME, Generation
-from .skew_arithmetic import NS_PER_S
-from .stub_installer import STUB_ADDRESS
+from ..launcher.seccomp import Abi, Action, Condition, Notification, Rule, SystemCall, argument_equals, argument_is_null
+from .installer import STUB_ADDRESS
+from .page import MONOTONIC, REALTIME, Generation
+from .skew import NS_PER_S
 from .stub_x86_64 import SYMBOLS
 from .tracee import ARGUMENT_REGISTERS, ERESTARTNOHAND, ERESTARTNOINTR, ERESTARTSYS, hold_caller, read_memory
 from .vdso import SYSCALL_INSTRUCTION

@@ -2,7 +2,7 @@
  *
  * It runs in any thread and in signal handlers, and its process may be stopped or killed at any instruction. So it
  * takes no lock and needs little stack. scripts/build_machine_code.py compiles it into one position-independent page.
- * shared_page.py and deadlines.py have the same structures, and skew.py has the same arithmetic.
+ * page.py and deadlines.py have the same structures, and skew.py has the same arithmetic.
  */
 
 #include <stddef.h>

@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 from enum import Enum, auto
 
 from .. import libc
-from ..launcher.seccomp_notifications import Notification
+from ..launcher.seccomp import Notification
 
 # The kernel's internal errors for an interrupted call. It is restarted, unless a signal handler runs. Then it fails
 # with EINTR: if the handler lacks SA_RESTART, never, or always.

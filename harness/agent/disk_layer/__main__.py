@@ -15,7 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from .. import layer_daemon_rpc
+from .. import layer_rpc
 from .daemon import VERBS, Daemon
 
 
@@ -52,9 +52,9 @@ def _fail_on_sigterm() -> None:
 def _serve_agent(daemon: Daemon, socket_path: Path) -> None:
     # Each verb is guarded too, because `answer` would turn an OSError into a reply and carry on.
     verbs = {verb: partial(_run_or_crash, daemon, getattr(daemon, verb)) for verb in VERBS}
-    with layer_daemon_rpc.listen(socket_path) as server:
+    with layer_rpc.listen(socket_path) as server:
         while not daemon.is_stopped:
-            layer_daemon_rpc.answer(server, verbs)
+            layer_rpc.answer(server, verbs)
     socket_path.unlink(missing_ok=True)
 
 

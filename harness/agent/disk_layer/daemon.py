@@ -15,19 +15,19 @@ from itertools import accumulate
 from pathlib import Path
 from random import Random
 
-from .. import mount_namespaces
+from .. import mounts
 from . import power_loss
-from .fault_state import Faults
-from .fuse_connection import Connection
+from .connection import Connection
+from .disk import VolatileDisk
+from .faults import Faults
+from .file import PAGE_SIZE, DamagedPage, File, FlippedBit, list_pages
 from .handlers import build_handlers
-from .import_export import export_disk, load_disk
 from .inodes import format_path
 from .mount import abort_requests, mount
 from .node_ids import NodeIds
 from .protocol import ROOT_ID
-from .sync_handler import SyncHandler
-from .volatile_disk import VolatileDisk
-from .volatile_file import PAGE_SIZE, DamagedPage, File, FlippedBit, list_pages
+from .sync import SyncHandler
+from .transfer import export_disk, load_disk
 
 VERBS = ("set_faults", "counts", "sync_all", "lose_power", "keep_failed_writes", "corrupt", "repair", "stop")
 _MS_PER_S = 1000
@@ -127,7 +127,7 @@ class Daemon:
         if export:
             self._collect_mapped_pages()
         self.is_stopped = True
-        mount_namespaces.unmount(self._path)
+        mounts.unmount(self._path)
         self._lock.acquire()  # for good: processes that still use the mount must not reach the store
         if export:
             export_disk(self._disk)

@@ -9,14 +9,14 @@ import stat
 import time
 
 from . import protocol
-from .fault_state import Faults
-from .fuse_connection import Connection, Handler, Request
+from .connection import Connection, Handler, Request
+from .disk import MAX_NAME_SIZE, VolatileDisk
+from .faults import Faults
+from .file import MAX_FILE_SIZE
 from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink, inherit_group
 from .node_ids import NodeIds
 from .protocol import READ_IN, SIZE_OUT, WRITE_CACHE, WRITE_IN, WRITE_KILL_SUIDGID, Opcode
-from .sync_handler import SyncHandler
-from .volatile_disk import MAX_NAME_SIZE, VolatileDisk
-from .volatile_file import MAX_FILE_SIZE
+from .sync import SyncHandler
 
 _SYMBOLIC_LINK_MODE = stat.S_IFLNK | 0o777
 

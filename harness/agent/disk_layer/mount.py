@@ -8,7 +8,7 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from .. import libc, mount_namespaces
+from .. import libc, mounts
 
 DEVICE = "/dev/fuse"
 _MOUNT_FLAGS = 0x2 | 0x4 | 0x400  # MS_NOSUID | MS_NODEV | MS_NOATIME
@@ -43,7 +43,7 @@ def find_obstacle() -> str | None:
     except OSError as error:
         return f"cannot open {DEVICE} ({error.strerror}): run `modprobe fuse`, or give a container --device {DEVICE}"
     try:
-        code = mount_namespaces.run_in_child(lambda: _try_mount(device))
+        code = mounts.run_in_child(lambda: _try_mount(device))
     finally:
         os.close(device)
     if code in (errno.EPERM, errno.EACCES):
@@ -62,5 +62,5 @@ def _mount_device(device: int, target: Path) -> None:
 
 
 def _try_mount(device: int) -> None:
-    mount_namespaces.create_private_namespace()
+    mounts.create_private_namespace()
     _mount_device(device, _TRIAL_TARGET)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import errno
 from collections import Counter
 
+from .disk import VolatileDisk
+from .file import File
 from .inodes import Directory, Inode, RefusedError
 from .protocol import ROOT_ID, pack_entry
-from .volatile_disk import VolatileDisk
-from .volatile_file import File
 
 _GENERATION_SHIFT = 40
 

@@ -6,9 +6,9 @@ from collections import Counter
 from random import Random
 from typing import TypedDict
 
+from .disk import VolatileDisk
+from .file import PAGE_SIZE, Batch, DamagedPage, File, list_pages
 from .inodes import Inode, format_path
-from .volatile_disk import VolatileDisk
-from .volatile_file import PAGE_SIZE, Batch, DamagedPage, File, list_pages
 
 MAX_REPORTED = 20
 _SURVIVAL_CHANCE = 0.5

@@ -11,8 +11,8 @@ import threading
 import traceback
 from pathlib import Path
 
-from .seccomp_daemon import Daemon, Options
-from .seccomp_notifications import WAKE_SIGNAL
+from .daemon import Daemon, Options
+from .seccomp import WAKE_SIGNAL
 
 
 def _exit_with_traceback(failure: threading.ExceptHookArgs) -> None:

@@ -11,8 +11,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from .. import layer_daemon_rpc
-from .seccomp_daemon import CONTROL_SOCKET, EXECUTABLE, EXECUTABLES
+from .. import layer_rpc
+from .daemon import CONTROL_SOCKET, EXECUTABLE, EXECUTABLES
 
 _MIN_KERNEL = (5, 8)
 """Since then, a listener learns that its processes have ended."""
@@ -75,7 +75,7 @@ def _try_daemon(directory: Path, with_clock: bool) -> str | None:
 def _try_launch(directory: Path, with_clock: bool) -> str | None:
     control = directory / CONTROL_SOCKET
     if with_clock:
-        layer_daemon_rpc.call(control, "set_clock", offset_ms=_OFFSET_S * 1000, rate=1, strobe_ms=0)
+        layer_rpc.call(control, "set_clock", offset_ms=_OFFSET_S * 1000, rate=1, strobe_ms=0)
     program = subprocess.run(
         [directory / EXECUTABLE, *_PRINT_TIME],
         stdin=subprocess.DEVNULL,
@@ -89,7 +89,7 @@ def _try_launch(directory: Path, with_clock: bool) -> str | None:
         if "seccomp" in reason:
             return f"{reason}; {_SECCOMP_ADVICE}"
         return f"a launched program ended with status {program.returncode}: {reason}"
-    if problems := layer_daemon_rpc.call(control, "problems"):
+    if problems := layer_rpc.call(control, "problems"):
         return f"{problems[0]}; {_PTRACE_ADVICE}" if "ptrace" in problems[0] else str(problems[0])
     if with_clock and abs(float(program.stdout) - time.time() - _OFFSET_S) > _OFFSET_S / 2:
         return "a launched program did not read the skewed time"

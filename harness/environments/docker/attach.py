@@ -21,19 +21,19 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar, TypeVar
 
 import msgspec
 
-from splitbrain.harness.agent.measurement_types import NO_ROLE
-from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX
-from splitbrain.harness.environments.asyncio_helpers import gather_all
+from splitbrain.harness.agent.measurements import NO_ROLE
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.docker import container_control, engine, run_resources
+from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.exec_in_container import kill_commands
+from splitbrain.harness.environments.docker.execution import kill_commands
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.docker.run_resources import VOLUME, remove_container
-from splitbrain.harness.environments.docker.whole_container_base import UnmodifiedImageEnvironment
-from splitbrain.harness.environments.node_location import NodeLocation
+from splitbrain.harness.environments.docker.resources import VOLUME, remove_container
+from splitbrain.harness.environments.docker.whole_containers import UnmodifiedImageEnvironment
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.real.environment import CHAIN_PREFIX
+from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 
@@ -45,7 +45,7 @@ _TARGET_LABEL = "splitbrain.beside"
 _SIGKILL_EXIT_CODE = 128 + 9
 _REMOVE_FILTERS_SCRIPT = """
 import sys
-from splitbrain.harness.agent.iptables_chains import Filters
+from splitbrain.harness.agent.network.chains import Filters
 filters = Filters(sys.argv[1])
 for kind in filters.caught():
     filters.remove(kind)
@@ -141,7 +141,7 @@ def restore(client: DockerClient, agent: str, prefix: str, name: str, mark: str 
 
     changes = []
     with suppress(NotFound):  # it was never created, or has been removed before
-        if container_control.inspect_state(client, agent).pid:
+        if containers.inspect_state(client, agent).pid:
             code, output = client.containers.get(agent).exec_run(
                 ["python3", "-P", "-c", _REMOVE_FILTERS_SCRIPT, prefix]
             )
@@ -209,7 +209,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         network = _find_shared_network(networking_by_node)
         for node, networking in networking_by_node.items():
             address = networking.addresses[network]
-            self._locations[node] = NodeLocation(node, address, self._system.port, f"{run_resources.VOLUME}/{node}")
+            self._locations[node] = NodeLocation(node, address, self._system.port, f"{resources.VOLUME}/{node}")
         await gather_all(self._find_endpoint(node, networking_by_node[node]) for node in self.nodes)
         image = await ensure_node_image(self._engine, self.say, os.environ.get(BASE_IMAGE_VARIABLE))
         self._has_agents = True
@@ -234,7 +234,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         """
         direct = (self._locations[node].address, self._system.port)
         machine = await asyncio.to_thread(engine.machine_address)
-        endpoints = [direct] if machine == engine.LOOPBACK or run_resources.is_routed(direct[0]) else []
+        endpoints = [direct] if machine == engine.LOOPBACK or resources.is_routed(direct[0]) else []
         if (published := networking.published.get(self._system.port)) is not None:
             host, port = published
             endpoints.append((machine if host in ("", "0.0.0.0", "::", engine.LOOPBACK) else host, port))
@@ -292,7 +292,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
 
     async def start(self, node: Node) -> None:
         """Start the container unless it is running, then move the agent and filters to its new network namespace."""
-        if (await self._call_engine("look at", node, container_control.inspect_state)).pid is not None:
+        if (await self._call_engine("look at", node, containers.inspect_state)).pid is not None:
             return
         await super().start(node)
         networking = await self._call_engine("look at", node, inspect_networking)

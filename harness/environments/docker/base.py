@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.environments.agent_environment import AgentEnvironment
-from splitbrain.harness.environments.agent_rpc_client import Channel
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.docker import engine, exec_in_container
+from splitbrain.harness.environments.docker import engine, execution
+from splitbrain.harness.environments.real.environment import AgentEnvironment
+from splitbrain.harness.environments.real.rpc import Channel
 
 
 def agent_container(token: str, node: Node) -> str:
@@ -36,5 +36,5 @@ class EngineEnvironment(AgentEnvironment):
         return agent_container(self._token, node)
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
-        open_channel = partial(exec_in_container.ExecChannel, container=self._agent_container(node), command=command)
+        open_channel = partial(execution.ExecChannel, container=self._agent_container(node), command=command)
         return await self._engine.open(f"reach the agent of {node}", open_channel)

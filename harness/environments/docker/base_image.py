@@ -12,10 +12,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments.asyncio_helpers import report_progress, run_program
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.run_resources import LABEL
-from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
+from splitbrain.harness.environments.docker.resources import LABEL
+from splitbrain.harness.environments.real.tasks import report_progress, run_program
+from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
-from splitbrain.harness.environments.asyncio_helpers import run_in_thread
+from splitbrain.harness.environments.real.tasks import run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 
 if TYPE_CHECKING:

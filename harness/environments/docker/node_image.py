@@ -15,11 +15,11 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments.asyncio_helpers import report_progress
 from splitbrain.harness.environments.docker.base_image import ensure_base_image, image_id
 from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.run_resources import RUN_LABEL, Owner
-from splitbrain.harness.environments.node_python_packages import fetch_msgspec, msgspec_requirement, node_sources
+from splitbrain.harness.environments.docker.resources import RUN_LABEL, Owner
+from splitbrain.harness.environments.real.packages import fetch_msgspec, msgspec_requirement, node_sources
+from splitbrain.harness.environments.real.tasks import report_progress
 
 if TYPE_CHECKING:
     from docker import DockerClient

@@ -8,9 +8,9 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import Environment, Grudge, Node, NodeObservation, Pair
-from splitbrain.harness.environments.run_digest import Digest
+from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.sim.loop import Loop, SimRuntime
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.recording import Recording

@@ -3,7 +3,7 @@
 Each link has its own random streams, so that events on one link never affect another, and an inactive fault changes
 nothing. Packets overtake each other, because Raft must not depend on their order.
 
-`agent.traffic_shaping_model` decides what shaping does to a packet, as it does in real packet queues.
+`agent.network.shaping` decides what shaping does to a packet, as it does in real packet queues.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.agent.measurement_types import QueueCounts
-from splitbrain.harness.agent.traffic_shaping_model import NOTICEABLE_NS, Scheduler, Traffic
+from splitbrain.harness.agent.measurements import QueueCounts
+from splitbrain.harness.agent.network.shaping import NOTICEABLE_NS, Scheduler, Traffic
 from splitbrain.harness.environments.base import Grudge, Node, PacketFilter
 from splitbrain.harness.environments.sim.loop import Loop
 

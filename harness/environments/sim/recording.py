@@ -9,8 +9,8 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.sim.copy_raft_state import NodeState
 from splitbrain.harness.environments.sim.loop import Loop
+from splitbrain.harness.environments.sim.raft.state import NodeState
 
 CLIENTS = "clients"
 """The source or destination of a message from or to any client."""

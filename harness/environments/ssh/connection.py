@@ -2,7 +2,7 @@
 
 It also translates paramiko's exceptions: network problems are retried, but a rejected key or a wrong host key is not.
 
-See `resolve_endpoint` for keys, and `install_and_clean` for what is installed on a machine.
+See `login` for keys, and `installation` for what is installed on a machine.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from splitbrain.harness.environments.asyncio_helpers import run_in_thread
-from splitbrain.harness.environments.ssh.hosts_option import SshHost
-from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess, new_client, resolve_endpoint
+from splitbrain.harness.environments.real.tasks import run_in_thread
+from splitbrain.harness.environments.ssh.hosts import SshHost
+from splitbrain.harness.environments.ssh.login import SshAccess, new_client, resolve_endpoint
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class _CommandResult(msgspec.Struct, frozen=True):
 
 
 class SshChannel:
-    """The stdin and stdout of a command on the machine; see `agent_rpc_client.Channel`."""
+    """The stdin and stdout of a command on the machine; see `rpc.Channel`."""
 
     def __init__(self, channel: paramiko.Channel) -> None:
         self._channel = channel

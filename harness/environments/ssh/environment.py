@@ -1,6 +1,6 @@
 """The `ssh` environment: nodes on existing machines.
 
-See `connection` for SSH itself, and `install_and_clean` for what is installed on a machine and how it is removed.
+See `connection` for SSH itself, and `installation` for what is installed on a machine and how it is removed.
 
 On each machine, a run uses one directory, iptables chains named after the run, and processes marked with the
 directory's name, so all of it can be found and removed even if the harness dies. Nodes run in their own process groups
@@ -18,15 +18,15 @@ from typing import Annotated, ClassVar
 import msgspec
 from msgspec.structs import asdict
 
-from splitbrain.harness.environments.agent_environment import CHAIN_PREFIX, AgentEnvironment
-from splitbrain.harness.environments.agent_rpc_client import Channel
-from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.environments.ssh import install_and_clean
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.real.environment import CHAIN_PREFIX, AgentEnvironment
+from splitbrain.harness.environments.real.rpc import Channel
+from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
+from splitbrain.harness.environments.ssh import installation
 from splitbrain.harness.environments.ssh.connection import SshConnection
-from splitbrain.harness.environments.ssh.hosts_option import SshHost, validate_host
-from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess, resolve_node_address
+from splitbrain.harness.environments.ssh.hosts import SshHost, validate_host
+from splitbrain.harness.environments.ssh.login import SshAccess, resolve_node_address
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 from splitbrain.harness.systems.base import System
 
@@ -107,16 +107,16 @@ class SshEnvironment(AgentEnvironment):
         await connection.gain_root()
         self._server_ports[node] = await connection.server_port()
         address = await self._resolve_address(node)
-        directory = await install_and_clean.run_directory(connection, self._node_token(node))
+        directory = await installation.run_directory(connection, self._node_token(node))
         self._directories[node] = directory
         self._locations[node] = NodeLocation(
             node,
             address,
             self._system.port,
-            install_and_clean.node_directory(directory, node),
-            install_and_clean.interpreter(directory),
+            installation.node_directory(directory, node),
+            installation.interpreter(directory),
         )
-        await install_and_clean.install(connection, directory)
+        await installation.install(connection, directory)
 
     async def teardown(self) -> bool:
         await self._begin_teardown()
@@ -130,9 +130,7 @@ class SshEnvironment(AgentEnvironment):
         connection = self._connections[node]
         try:
             await connection.connect()
-            await install_and_clean.clean(
-                connection, self._directories[node], f"{CHAIN_PREFIX}-{self._node_token(node)}-"
-            )
+            await installation.clean(connection, self._directories[node], f"{CHAIN_PREFIX}-{self._node_token(node)}-")
         except (EnvironmentFailure, UsageError) as error:
             self.say(f"teardown: {error}; `splitbrain heal` removes what is left on {self._hosts[node].host}")
             return False
@@ -208,7 +206,7 @@ class SshEnvironment(AgentEnvironment):
             await connection.connect()
         except UsageError as error:  # the login worked before, so the machine has changed
             raise EnvironmentFailure(str(error)) from error
-        full_command = install_and_clean.mark_command(self._directories[node], *command)
+        full_command = installation.mark_command(self._directories[node], *command)
         return await connection.open_channel(*full_command, as_root=True)
 
 
@@ -219,8 +217,8 @@ async def _reclaim_machine(machine: _MachineRecord, access: _AccessRecord, say: 
         try:
             await connection.connect()
             await connection.gain_root()
-            directory = await install_and_clean.run_directory(connection, machine.token)
-            removed = await install_and_clean.clean(connection, directory, f"{CHAIN_PREFIX}-{machine.token}-")
+            directory = await installation.run_directory(connection, machine.token)
+            removed = await installation.clean(connection, directory, f"{CHAIN_PREFIX}-{machine.token}-")
         finally:
             await connection.close()
     except UsageError as error:  # not a mistake of the user now, but something has changed since the run

@@ -1,4 +1,4 @@
-"""Custom faults, which an adapter defines (`systems.custom_fault_base`).
+"""Custom faults, which an adapter defines (`systems.faults`).
 
 The nemesis knows only their names. So a stored run can be read without the adapter, whose code is never run unasked.
 """
@@ -13,8 +13,8 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, Environment, FaultActions, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import NodeFault
-from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 
 _ABANDONED_STOP_S = 10.0

@@ -8,14 +8,14 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurement_types import DiskCounts, DiskLayerState
+from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node
 from splitbrain.harness.nemesis.fault import NodeFault
-from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.parameter_units import time_ms
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations, build_node_evidence, nonzero_counts
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
-from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
+from splitbrain.harness.nemesis.units import time_ms
+from splitbrain.harness.systems.cluster import ClusterObservation
 
 _KINDS: Mapping[str, DiskSetting] = {
     "slow": DiskSetting(sync_delay_ms=200.0),

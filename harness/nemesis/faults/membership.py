@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
-from splitbrain.harness.environments.membership_changes import member_node
 from splitbrain.harness.nemesis.fault import NodeFault
-from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations, nonzero_counts
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
-from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
+from splitbrain.harness.systems.cluster import ClusterObservation
+from splitbrain.harness.systems.membership import member_node
 
 
 class ChangedMembers(Injection, frozen=True):

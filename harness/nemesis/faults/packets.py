@@ -9,13 +9,12 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness.agent.measurement_types import QueueCounts
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.measurements import QueueCounts
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
 from splitbrain.harness.nemesis.fault import NodeFault
-from splitbrain.harness.nemesis.history_operations import Evidence, with_unproved_nodes
-from splitbrain.harness.nemesis.parameter_units import rate_kbit, share, time_ms
-from splitbrain.harness.nemesis.resolved_fault_base import (
+from splitbrain.harness.nemesis.history import Evidence, with_unproved_nodes
+from splitbrain.harness.nemesis.injection import (
     Injection,
     Observations,
     describe_missing_filters,
@@ -23,6 +22,7 @@ from splitbrain.harness.nemesis.resolved_fault_base import (
     nonzero_counts,
 )
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nemesis.units import rate_kbit, share, time_ms
 
 _KINDS: Mapping[str, Traffic] = {
     "delay": Traffic(delay_ms=50.0, jitter_ms=10.0),

@@ -11,8 +11,8 @@ from random import Random
 from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
 from splitbrain.harness.nemesis.fault import Fault, NodeFault
 from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
-from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import (
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import (
     Injection,
     Observations,
     describe_missing_filters,

@@ -7,8 +7,8 @@ from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.fault import NodeFault
-from splitbrain.harness.nemesis.history_operations import Evidence
-from splitbrain.harness.nemesis.resolved_fault_base import Injection, Observations, build_process_evidence
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, NoTargetLeftError, choose_nodes
 
 

@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness.report import html_helpers
-from splitbrain.harness.report.html_helpers import Table, escape_html, read_asset, render_section, render_table_section
-from splitbrain.harness.report.page.chart_data_types import PageData
+from splitbrain.harness.report import html
+from splitbrain.harness.report.html import Table, escape_html, read_asset, render_section, render_table_section
+from splitbrain.harness.report.page.charts import PageData
 
 
 class Chart(NamedTuple):
@@ -90,7 +90,7 @@ def render_run_page(content: PageText, data: PageData) -> str:
     charts = [
         chart for chart in CHARTS if chart.is_shown(data) and (content.has_statistics or not chart.is_statistical)
     ]
-    return html_helpers.render_document(
+    return html.render_document(
         title=content.title,
         verdict=content.verdict,
         heading=content.heading,

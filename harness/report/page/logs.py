@@ -13,15 +13,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness import untrusted_files
+from splitbrain.harness import untrusted
+from splitbrain.harness.checks.logs import CitedLine, find_printed_s
 from splitbrain.harness.environments.base import Origin
-from splitbrain.harness.environments.timestamped_output import read_printed_lines
-from splitbrain.harness.report.page.chart_data_types import Period
+from splitbrain.harness.environments.sim.programs.output import read_printed_lines
+from splitbrain.harness.report.page.charts import Period
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
-from splitbrain.harness.run.external_interference import StatusSample, find_log_offset
-from splitbrain.harness.run.log_patterns import CitedLine, find_printed_s
+from splitbrain.harness.run.monitors import StatusSample, find_log_offset
 from splitbrain.harness.store import PRINTED_LINES
-from splitbrain.harness.untrusted_files import BadRecord, Integer, node_files
+from splitbrain.harness.untrusted import BadRecord, Integer, node_files
 
 _MAX_LINES = 40
 _CONTEXT_LINES = 20
@@ -137,7 +137,7 @@ def _format_line(line: _TimedLine) -> str:
 def _time_lines_by_samples(path: Path, samples: Sequence[StatusSample]) -> Iterator[_TimedLine]:
     """Yield each line with the time of the first sample that counted it. One that none counted is later than all."""
     try:
-        log = untrusted_files.read(path)
+        log = untrusted.read(path)
     except BadRecord:
         return
     placed = [(find_log_offset(log, sample.log_bytes), sample.time / 1e6) for sample in samples]

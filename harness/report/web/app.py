@@ -36,11 +36,11 @@ from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.report.campaign_page import render_campaign_page
-from splitbrain.harness.report.earlier_campaigns import load_campaign_history
-from splitbrain.harness.report.html_helpers import ORIGINAL_LINK, read_asset
-from splitbrain.harness.report.web.catalogue_cache import StoreIndex
-from splitbrain.harness.report.web.confined_file_access import (
+from splitbrain.harness.report.campaign.earlier import load_campaign_history
+from splitbrain.harness.report.campaign.page import render_campaign_page
+from splitbrain.harness.report.html import ORIGINAL_LINK, read_asset
+from splitbrain.harness.report.web.cache import StoreIndex
+from splitbrain.harness.report.web.files import (
     StorePath,
     list_directory,
     open_file,
@@ -48,11 +48,11 @@ from splitbrain.harness.report.web.confined_file_access import (
     resolve_path,
     stream_zip,
 )
-from splitbrain.harness.report.web.render_in_subprocess import RunPageRenderer, is_live
+from splitbrain.harness.report.web.renderer import RunPageRenderer, is_live
 from splitbrain.harness.store import PAGE
-from splitbrain.harness.stored_runs.parse_time import parse_time
+from splitbrain.harness.stored_runs.catalogue import CampaignCounts, Filter
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
-from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts, Filter
+from splitbrain.harness.stored_runs.times import parse_time
 from splitbrain.harness.systems import SYSTEMS
 
 ALLOWED_HOSTS = ("127.0.0.1", "localhost")

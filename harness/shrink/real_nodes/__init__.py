@@ -1,8 +1,8 @@
 """Shrink a failure of real nodes to a short scenario that breaks the same rule.
 
-    workflow: read_recording -> initial_candidates -> search -> fresh_clusters -> measure_scenario
+    workflow: recording -> causes -> search -> clusters
 
-`initial_candidates` ranks the recorded faults by how close they were to the violations. `search` decides which
-`candidate` to try next; both are pure. `fresh_clusters` runs each attempt as an ordinary test on a new cluster, so that
-no attempt sees the damage of an earlier one, and every kind of check can be shrunk.
+`causes` ranks the recorded faults by how close they were to the violations. `search` decides which `candidate` to try
+next; both are pure. `clusters` runs each attempt as an ordinary test on a new cluster, so that no attempt sees the
+damage of an earlier one, and every kind of check can be shrunk.
 """

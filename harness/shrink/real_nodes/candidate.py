@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.harness.define_test import node_names, with_scenario
+from splitbrain.harness.definition import node_names, with_scenario
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.scenario import (
     ALL_NODES,

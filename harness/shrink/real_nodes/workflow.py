@@ -11,22 +11,22 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.replay_command_line import replay_command
-from splitbrain.harness.run.judge import Results
-from splitbrain.harness.shrink.original_as_simulated_test import RecordedFailure
-from splitbrain.harness.shrink.real_nodes.fresh_clusters import (
+from splitbrain.harness.replay.command import replay_command
+from splitbrain.harness.shrink.original import RecordedFailure
+from splitbrain.harness.shrink.real_nodes.causes import list_candidates
+from splitbrain.harness.shrink.real_nodes.clusters import (
     FreshClusters,
     choose_time_limit,
     list_notes,
     run_measurements,
     summarize_measurements,
 )
-from splitbrain.harness.shrink.real_nodes.initial_candidates import list_candidates
-from splitbrain.harness.shrink.real_nodes.read_recording import read_recording
+from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
-from splitbrain.harness.shrink.summary_record import Size, Summary
+from splitbrain.harness.shrink.summary import Size, Summary
 from splitbrain.harness.store import RunDirectory, Say, save
 from splitbrain.harness.test import Test
 

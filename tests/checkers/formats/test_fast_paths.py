@@ -8,17 +8,20 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers import HistoryError, formats
-from splitbrain.checkers.formats import edn_fast_path, edn_parser, jepsen_edn, log_fast_path
-from splitbrain.checkers.formats.event_batches import flatten
-from splitbrain.checkers.formats.fields_to_events import FieldMapper
-from splitbrain.checkers.formats.jepsen_log import LogParser
-from splitbrain.checkers.formats.jepsen_operation_lines import HistoryTxtParser
-from splitbrain.checkers.formats.kernels import edn_values
-from splitbrain.checkers.formats.lazy_edn_table import LazyEdnTable
+from splitbrain.checkers.formats.batches import flatten
+from splitbrain.checkers.formats.edn import fast_path
+from splitbrain.checkers.formats.edn.kernels.values import MAX_DEPTH
+from splitbrain.checkers.formats.edn.parser import Reader, read_all
+from splitbrain.checkers.formats.edn.table import LazyEdnTable
+from splitbrain.checkers.formats.jepsen import edn
+from splitbrain.checkers.formats.jepsen.fast_path import parse_batches, parse_each_line
+from splitbrain.checkers.formats.jepsen.log import LogParser
+from splitbrain.checkers.formats.jepsen.text import HistoryTxtParser
+from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.history.columnar import columns
-from splitbrain.checkers.history.columnar.value_table import ValueTable
-from splitbrain.checkers.history.file_limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.history.hashable_values import freeze
+from splitbrain.checkers.history.columnar.values import ValueTable
+from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.values import freeze
 
 in_both_forms = pytest.mark.usefixtures("both_kernels")
 seeded = settings(derandomize=True, max_examples=200, deadline=None)
@@ -161,8 +164,8 @@ def write_maps(texts):
 
 def assert_same_values(texts):
     content = write_maps(texts)
-    expected = outcome(jepsen_edn.parse_events(BytesIO(content), "h"))
-    assert outcome(flatten(edn_fast_path.parse_batches([content], FieldMapper("h"), DEFAULT_LIMITS))) == expected
+    expected = outcome(edn.parse_events(BytesIO(content), "h"))
+    assert outcome(flatten(fast_path.parse_batches([content], FieldMapper("h"), DEFAULT_LIMITS))) == expected
     return expected
 
 
@@ -186,7 +189,7 @@ def test_short_tokens_that_differ_only_outside_ascii_stay_distinct():
     assert_same_values([":é", ":?", ":ü", ":?", ":é"])
 
 
-@pytest.mark.parametrize("depth", [edn_values.MAX_DEPTH, edn_values.MAX_DEPTH + 1, 100_000])
+@pytest.mark.parametrize("depth", [MAX_DEPTH, MAX_DEPTH + 1, 100_000])
 def test_deep_values(depth):
     assert_same_values(["[" * depth + "]" * depth])
 
@@ -210,10 +213,10 @@ def test_maps(seed):
         for _ in range(random.randint(2, 12))
     ]
     content = to_file(random, opening + "".join(maps[:-1]) + closing + pick(random, "", maps[-1], rate=0.1))
-    limits = pick(random, DEFAULT_LIMITS, FileLimits(nesting=edn_values.MAX_DEPTH, line_bytes=150), rate=0.1)
+    limits = pick(random, DEFAULT_LIMITS, FileLimits(nesting=MAX_DEPTH, line_bytes=150), rate=0.1)
     general, fast = FieldMapper("h"), FieldMapper("h")
-    expected = outcome(jepsen_edn.parse_events(BytesIO(content), "h", limits, general))
-    assert outcome(flatten(edn_fast_path.parse_batches(to_blocks(random, content), fast, limits))) == expected
+    expected = outcome(edn.parse_events(BytesIO(content), "h", limits, general))
+    assert outcome(flatten(fast_path.parse_batches(to_blocks(random, content), fast, limits))) == expected
     assert vars(fast) | {"paths": None, "calls": None} == vars(general) | {"paths": None, "calls": None}
 
 
@@ -229,9 +232,9 @@ def test_lines(parser, line, seed):
             line(random) + pick(random, "\n", "\r\n", "\n\n", " \n", rate=0.1) for _ in range(random.randint(2, 12))
         ),
     )
-    arguments = "h", random.choice(["error", "drop"]), FileLimits(nesting=random.choice([edn_values.MAX_DEPTH, 1000]))
-    expected = outcome(log_fast_path.parse_each_line(BytesIO(content), parser(*arguments)))
-    batches = log_fast_path.parse_batches(to_blocks(random, content), parser(*arguments), FieldMapper("h"))
+    arguments = "h", random.choice(["error", "drop"]), FileLimits(nesting=random.choice([MAX_DEPTH, 1000]))
+    expected = outcome(parse_each_line(BytesIO(content), parser(*arguments)))
+    batches = parse_batches(to_blocks(random, content), parser(*arguments), FieldMapper("h"))
     assert outcome(flatten(batches)) == expected
 
 
@@ -259,11 +262,11 @@ def test_every_unusual_token_in_a_transaction(template):
 def assert_same_stored_values(texts):
     content, fields = write_maps(texts), FieldMapper("h")
     fields.raw_values = True
-    events = flatten(edn_fast_path.parse_batches([content], fields, DEFAULT_LIMITS))
-    if isinstance(error := outcome(jepsen_edn.parse_events(BytesIO(content), "h"))[-1], str):
+    events = flatten(fast_path.parse_batches([content], fields, DEFAULT_LIMITS))
+    if isinstance(error := outcome(edn.parse_events(BytesIO(content), "h"))[-1], str):
         assert outcome(events)[-1] == error
         return
-    forms = [event.value for _, event in jepsen_edn.parse_events(BytesIO(content), "h")]
+    forms = [event.value for _, event in edn.parse_events(BytesIO(content), "h")]
     eager, lazy = ValueTable(), LazyEdnTable("h", DEFAULT_LIMITS)
     expected = typed(eager.values(eager.codes(forms)))
     assert typed(lazy.values(lazy.codes([event.value for _, event in events]))) == expected
@@ -288,12 +291,12 @@ def test_long_list_append_history_takes_the_fast_path(name, tmp_path, monkeypatc
     path = tmp_path / "history"
     path.write_text(opening + "".join(lines) + closing)
     fed = []
-    feed = edn_parser.Reader.feed
-    monkeypatch.setattr(edn_parser.Reader, "feed", lambda *arguments: fed.append(1) or feed(*arguments))
+    feed = Reader.feed
+    monkeypatch.setattr(Reader, "feed", lambda *arguments: fed.append(1) or feed(*arguments))
     fast = formats.read(path)
     assert len(fed) < len(lines) / 50
     assert isinstance(fast.operations.recording.table, LazyEdnTable)
     assert b'[[":append",":x",2999],[":r",1,[2,3]]]{}{}' in fast.operations.recording.table.text  # for `json_scan`
-    general = formats.read(path, limits=FileLimits(nesting=edn_values.MAX_DEPTH - 1))
+    general = formats.read(path, limits=FileLimits(nesting=MAX_DEPTH - 1))
     assert list(fast) == list(general)
-    assert [typed(op.result) for op in fast] == [typed(freeze(*edn_parser.read_all(v))) for v in values]
+    assert [typed(op.result) for op in fast] == [typed(freeze(*read_all(v))) for v in values]

@@ -13,10 +13,10 @@ import pytest
 from splitbrain.checkers import Budget, Event, History, HistoryError, Operation, Verdict, check, formats
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.formats import jsonl
-from splitbrain.checkers.formats.open_file import RATIO_EXEMPT_BYTES, open_binary
+from splitbrain.checkers.formats.files import RATIO_EXEMPT_BYTES, open_binary
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.columnar.value_table import nesting_depth
-from splitbrain.checkers.history.file_limits import FileLimits
+from splitbrain.checkers.history.columnar.values import nesting_depth
+from splitbrain.checkers.history.limits import FileLimits
 
 LINE = '{"type":"%s","process":0,"f":"%s","value":%s}\n'
 WRITE = LINE % ("invoke", "write", "%s") + LINE % ("ok", "write", "%s")

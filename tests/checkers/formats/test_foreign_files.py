@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from splitbrain.checkers import History, Operation, check, formats, models
-from splitbrain.checkers.history.timestamp_parser import parse_timestamp
-from splitbrain.checkers.inference.parse_init_option import candidate_initial_values
+from splitbrain.checkers.history.timestamps import parse_timestamp
+from splitbrain.checkers.inference.initial import candidate_initial_values
 from support.checker_oracle import is_linearizable, register_history
 
 Expect = Callable[..., None]

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import HistoryError, Verdict, check, formats, models
-from splitbrain.checkers.formats import independent_keys, jepsen_edn
-from splitbrain.checkers.history.hashable_values import FALSE, TRUE, Map, Word
+from splitbrain.checkers.formats.jepsen import edn, independent
+from splitbrain.checkers.history.values import FALSE, TRUE, Map, Word
 
 Keys = set[object]
 
@@ -173,10 +173,10 @@ def test_events_are_taken_one_by_one_as_they_are_read() -> None:
     read: list[int] = []
     lines = (line % kind for kind in itertools.cycle((b"invoke", b"ok")))
     counted = (read.append(1) or one for one in lines)  # type: ignore[func-returns-value]
-    split, stream = independent_keys.split_keys(jepsen_edn.parse_events(counted, "h"), "h", "auto")
+    split, stream = independent.split_keys(edn.parse_events(counted, "h"), "h", "auto")
     assert split
     assert next(stream)[1].key == 7
-    assert len(read) == 2 * independent_keys.SAMPLE_INVOCATIONS - 1
+    assert len(read) == 2 * independent.SAMPLE_INVOCATIONS - 1
 
 
 def test_what_the_nemesis_says_first_hides_no_keys(tmp_path: Path) -> None:

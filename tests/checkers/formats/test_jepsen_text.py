@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import History, HistoryError, Verdict, check, formats
-from splitbrain.checkers.history.hashable_values import Word
+from splitbrain.checkers.history.values import Word
 
 TXT = """:nemesis	:info	:start	nil
 0	:invoke	:write	1

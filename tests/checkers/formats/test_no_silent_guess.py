@@ -11,10 +11,10 @@ import pytest
 
 from splitbrain.checkers import Operation, check, models
 from splitbrain.checkers.budget import BudgetExceededError
-from splitbrain.checkers.formats import open_file
+from splitbrain.checkers.formats import files
 from splitbrain.checkers.history import History
-from splitbrain.checkers.inference import return_value_ambiguity
-from splitbrain.checkers.inference.check_update_results import apply_meanings
+from splitbrain.checkers.inference import results
+from splitbrain.checkers.inference.updates import apply_meanings
 from support.check_command import run
 from support.tables import table
 
@@ -137,7 +137,7 @@ def test_a_pipe_is_read_again_from_a_copy(tmp_path, monkeypatch):
     text = table("f,id,value", *(row.format("a", "b") for row in TWO_OBJECTS))
     command = [sys.executable, "-m", "splitbrain", "check", "-"]
     assert "--field key=id" in subprocess.run(command, input=text, text=True, capture_output=True, timeout=60).stderr
-    monkeypatch.setattr(open_file, "MAX_COPIED_BYTES", 10)
+    monkeypatch.setattr(files, "MAX_COPIED_BYTES", 10)
     for options, code in (([], 254), (["--ignore", "id"], 1)):
         reader, writer = os.pipe()
         os.write(writer, text.encode())
@@ -356,7 +356,7 @@ def test_a_check_of_results_that_runs_out_of_time_is_unknown(expect, monkeypatch
     def spend_all(check, verdict):
         raise BudgetExceededError("the time budget is spent")
 
-    monkeypatch.setattr(return_value_ambiguity, "require_budget", spend_all)
+    monkeypatch.setattr(results, "require_budget", spend_all)
     expect(table("f,value,result", "write,1,", "write,2,1"), 2, "other readings are not ruled out")
 
 

@@ -7,19 +7,19 @@ import pytest
 from msgspec import UNSET
 
 from splitbrain.checkers import Event, History, check, models
-from splitbrain.checkers.history.columnar.lazy_operations import iter_outlines
+from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.operation import kind_key
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.relevant_operations import find_relevant_indexes
-from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
+from splitbrain.checkers.linearizability.decision import Answer, Decision
+from splitbrain.checkers.linearizability.relevance import find_relevant_indexes
+from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
 from support.fuzz import made
 
 
 @pytest.fixture(autouse=True)
 def in_columns(both_kernels, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.bulk_array_helpers.MIN_KERNEL_SIZE", 0)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.arrays.MIN_KERNEL_SIZE", 0)
     monkeypatch.setattr("splitbrain.checkers.history.columnar.columns.MAX_CACHED_OPERATIONS", 0)
-    monkeypatch.setattr("splitbrain.checkers.history.columnar.lazy_operations.OUTLINE_BATCH_SIZE", 3)
+    monkeypatch.setattr("splitbrain.checkers.history.columnar.operations.OUTLINE_BATCH_SIZE", 3)
 
 
 def recorded(seed):

@@ -19,8 +19,8 @@ from splitbrain.checkers import (
     check,
     models,
 )
-from splitbrain.checkers.history.hashable_values import FALSE, TRUE, exact_key, freeze
-from splitbrain.checkers.linearizability.counterexample.shortest_prefix import MAX_BISECTED_OPERATIONS
+from splitbrain.checkers.history.values import FALSE, TRUE, exact_key, freeze
+from splitbrain.checkers.linearizability.counterexample.prefix import MAX_BISECTED_OPERATIONS
 
 VALID, INVALID = Verdict.VALID, Verdict.INVALID
 ENGINES = ("auto", "search", "reference")

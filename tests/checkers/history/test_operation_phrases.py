@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.checkers import Operation
-from splitbrain.checkers.history.operation_phrases import describe_operation
+from splitbrain.checkers.history.phrases import describe_operation
 
 
 @pytest.mark.parametrize(

@@ -10,14 +10,14 @@ from itertools import chain, repeat
 import pytest
 
 from splitbrain.checkers import Operation, check
-from splitbrain.checkers.kernels import extension_loader
-from splitbrain.checkers.kernels.extension_loader import SOURCES, source_path
+from splitbrain.checkers.kernels import loader
+from splitbrain.checkers.kernels.loader import SOURCES, source_path
 from support import ROOT
 from support.fuzz_kernels import compare
 
 REPORT = """
 from splitbrain import Operation, check
-from splitbrain.checkers.kernels.extension_loader import find_uncompiled
+from splitbrain.checkers.kernels.loader import find_uncompiled
 stale = [Operation(f="write", value=1, call_time=0, return_time=1), Operation(f="read", call_time=2, return_time=3)]
 print(check(stale, "register", engine="search").verdict, *find_uncompiled())
 """
@@ -32,10 +32,10 @@ def test_both_forms_agree_with_each_other_and_with_brute_force(count):
 
 @pytest.mark.usefixtures("python_kernels")
 def test_the_fixture_for_plain_python_replaces_the_compiled_kernels():
-    from splitbrain.checkers.linearizability.search.frontier_kernel_wrapper import search_keys
+    from splitbrain.checkers.linearizability.search.frontier import search_keys
 
-    assert search_keys.__code__.co_filename.endswith("frontier_per_key.py")
-    assert extension_loader.find_uncompiled() == [*SOURCES]
+    assert search_keys.__code__.co_filename.endswith("keys.py")
+    assert loader.find_uncompiled() == [*SOURCES]
 
 
 def test_no_kernel_shifts_a_literal_which_has_only_32_bits_in_c():
@@ -85,7 +85,7 @@ def test_the_compiled_kernels_can_be_switched_off(package):
 
 @pytest.fixture(autouse=True)
 def no_advice_yet(monkeypatch):
-    monkeypatch.setattr(extension_loader, "advice_given", [])
+    monkeypatch.setattr(loader, "advice_given", [])
 
 
 def check_for(seconds):
@@ -95,12 +95,12 @@ def check_for(seconds):
 
 
 def test_a_slow_check_says_once_how_to_compile(caplog, monkeypatch):
-    monkeypatch.setattr(extension_loader, "is_compiled", lambda algorithm: algorithm != "queue")
+    monkeypatch.setattr(loader, "is_compiled", lambda algorithm: algorithm != "queue")
     check_for(1)
     assert not caplog.messages
     check_for(60)
     check_for(60)
-    message = extension_loader.advice_given.pop()  # or pytest would print it
+    message = loader.advice_given.pop()  # or pytest would print it
     assert caplog.messages == [message]
     assert "missing or out of date (queue)" in message
     assert "apt-get install gcc python3-dev" in message

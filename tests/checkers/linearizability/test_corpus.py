@@ -7,9 +7,9 @@ import pytest
 
 from splitbrain.checkers import Budget, Verdict, check, formats, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.engine_result import Answer
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.witness import replay
 
 
 def expected(corpus: Path) -> dict[str, bool]:

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_result import Answer
 from splitbrain.checkers.linearizability.register.zones import build_columns, check_zones
-from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
-from splitbrain.checkers.linearizability.search.transition_table import StateTable
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.search.driver import FrontierSearch
+from splitbrain.checkers.linearizability.search.table import StateTable
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_subsets, register_history, text_history, versioned_history
 from support.fuzz import OBJECTS, judged, wrong
 from support.sweeps import sweep

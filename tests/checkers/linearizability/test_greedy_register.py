@@ -6,8 +6,8 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.greedy_register import GreedyLinearizer
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.register.greedy import GreedyLinearizer
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import register_history
 from support.generated_histories import register_history as busy_register
 

@@ -4,8 +4,8 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Operation, models
 from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import run_precheck
-from splitbrain.checkers.linearizability.engine_result import Answer
 
 
 def set_history(last_read):

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.engine_result import Answer
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import build_precedence_graph, search
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_permutations, by_subsets, register_history
 
 SIZES = st.integers(1, 6)

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import History, Operation, check, models
-from splitbrain.checkers.linearizability import key_decisions
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
+from splitbrain.checkers.linearizability import batch
+from splitbrain.checkers.linearizability.decision import Answer, Decision
+from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
 from support.checker_oracle import keyed_text_history
 
 pytestmark = pytest.mark.usefixtures("compiled_kernels")
@@ -32,7 +32,7 @@ def test_results_are_the_same(all_keys, monkeypatch):
     for seed in range(200):
         history = keyed_text_history(Random(seed), 14)
         with monkeypatch.context() as patch:
-            patch.setattr(key_decisions, "MIN_BATCH_KEYS", 1)
+            patch.setattr(batch, "MIN_BATCH_KEYS", 1)
             together = check(history, "kv", all_keys=all_keys)
         if is_deferred(together):
             verdicts.add(together.verdict)

@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Operation, Verdict, check, models
-from splitbrain.checkers.linearizability.search.transition_table import StateTable
+from splitbrain.checkers.linearizability.search.table import StateTable
 
 
 def sequence(*steps: tuple[str, object, object]) -> list[Operation]:

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
-from splitbrain.checkers.linearizability.engine_result import Answer
+from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.wing_gong import search
-from splitbrain.checkers.lost_transaction_writes import find_lost_writes
-from splitbrain.checkers.svg.violation_image import render_svg
+from splitbrain.checkers.lost_writes import find_lost_writes
+from splitbrain.checkers.svg.image import render_svg
 from support.check_command import run
 from support.checker_oracle import register_history
 

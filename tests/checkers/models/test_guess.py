@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import Event, History, ModelError, Operation, models
-from splitbrain.checkers.formats.edn_atoms import Float, Number
-from splitbrain.checkers.history.hashable_values import Word
+from splitbrain.checkers.formats.edn.atoms import Float, Number
 from splitbrain.checkers.history.operation import EventType
+from splitbrain.checkers.history.values import Word
 from support.check_command import run
 
 Step = tuple[str, object, object] | tuple[str, object, object, str]

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import ILLEGAL, History, Model, Operation, models
 from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.linearizability.blind_writes import cut_at, find_cut_points
 from splitbrain.checkers.linearizability.counterexample.minimize import group_by_value
-from splitbrain.checkers.linearizability.engine_result import Answer
-from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
-from splitbrain.checkers.linearizability.trim_before_blind_write import cut_at, find_cut_points
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.decision import Answer
+from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_subsets
 
 NAMES = ["register", "cas-register", "kv", "kv-unsplit", "multi-register", "set", "queue", "stack", "counter"]

@@ -10,8 +10,8 @@ import pytest
 from splitbrain.checkers import HistoryError, Model, ModelError, Operation, Verdict, check, formats, models, unfinished
 from splitbrain.checkers.models.guess import guess
 from splitbrain.checkers.models.model import ILLEGAL
-from splitbrain.checkers.models.normalize_replies import normalize_history
-from splitbrain.checkers.models.sets import _new_observations
+from splitbrain.checkers.models.replies.normalize import normalize_history
+from splitbrain.checkers.models.set import _new_observations
 
 VALID, INVALID = Verdict.VALID, Verdict.INVALID
 

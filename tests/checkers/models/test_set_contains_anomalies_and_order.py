@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from splitbrain.checkers import History, ModelError, Operation, Verdict, check, models
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import is_linearizable
 
 

@@ -19,10 +19,10 @@ from splitbrain.checkers import (
 )
 from splitbrain.checkers.budget import Budget, Meter
 from splitbrain.checkers.linearizability.counterexample.minimize import Oracle
-from splitbrain.checkers.linearizability.counterexample.shortest_prefix import find_shortest_failing_prefix
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.counterexample.prefix import find_shortest_failing_prefix
+from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal
-from splitbrain.checkers.models.validating_wrapper import BuiltInStep, wrap_model
+from splitbrain.checkers.models.validation import BuiltInStep, wrap_model
 
 ENGINES = ("auto", "search", "reference")
 
@@ -168,7 +168,7 @@ def test_the_architecture_keeps_the_guard_in_one_place() -> None:
     """No engine has a handler of its own for what a model raises."""
     folder = Path(check.__code__.co_filename).parent
     handlers = [path.name for path in sorted(folder.rglob("*.py")) if "except Exception" in path.read_text()]
-    assert handlers == ["validating_wrapper.py"]
+    assert handlers == ["validation.py"]
 
 
 def test_engines_that_contradict_each_other_end_in_no_crash() -> None:

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
-from splitbrain.checkers.require_final_read import EMPTY, READ, FinalRead, check_with_final_read
+from splitbrain.checkers.final_read import EMPTY, READ, FinalRead, check_with_final_read
 from support.checker_oracle import is_linearizable
 from support.reference_services import SERVICES, plain, service_history
 

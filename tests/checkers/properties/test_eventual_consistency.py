@@ -42,7 +42,7 @@ def test_a_counter_has_gaps_between_its_possible_totals(total, verdict):
 
 
 def test_too_many_possible_totals_are_unknown(monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.properties.eventual_consistency.MAX_DISTINCT_SUMS", 100)
+    monkeypatch.setattr("splitbrain.checkers.properties.eventual.MAX_DISTINCT_SUMS", 100)
     adds = [(power, "add", 3**power, None, "info") for power in range(1, 30)]
     assert check(turns(*adds, read(0, 2 * 3**28)), "counter", consistency="eventual").verdict == "unknown"
 

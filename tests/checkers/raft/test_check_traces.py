@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.checkers.raft.trace_reader import TraceError, Traces
+from splitbrain.checkers.raft.traces import TraceError, Traces
 from splitbrain.checkers.result import Verdict
 from support.traced_cluster import NODES, broken, led_cluster
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.checkers.raft.check_traces import check_invariants
+from splitbrain.checkers.raft.check import check_invariants
 from splitbrain.checkers.result import Verdict
 from support.traced_cluster import NODES, broken, led_cluster
 

@@ -5,8 +5,8 @@ import json
 import jsonschema
 import pytest
 
-from splitbrain.checkers.raft.trace_reader import REQUIRED, Record
-from splitbrain.harness.commands.check_traces import check_traces
+from splitbrain.checkers.raft.traces import REQUIRED, Record
+from splitbrain.harness.commands.check.traces import check_traces
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.errors import UsageError
 from support import ROOT

@@ -5,7 +5,7 @@ from xml.etree import ElementTree
 import pytest
 
 from splitbrain.checkers import Operation, check
-from splitbrain.checkers.svg.violation_image import render_svg
+from splitbrain.checkers.svg.image import render_svg
 
 
 @pytest.mark.parametrize("process", [1, "b", "host: b", "host:\n: b"])

@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.checkers import Budget, History, ModelError, Operation, Verdict, check, formats, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.svg.violation_image import render_svg
+from splitbrain.checkers.svg.image import render_svg
+from splitbrain.checkers.transactions.dependencies import Transactions
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.levels import parse_level
 from support import ROOT
 from support.isolation_oracle import compare, compare_on_request, random_history, recorded, replay

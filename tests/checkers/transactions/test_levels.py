@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, check
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.transactions.atomic_visibility import AtomicVisibility
+from splitbrain.checkers.transactions.dependencies import Transactions
 from splitbrain.checkers.transactions.graph import LevelGraph
-from splitbrain.checkers.transactions.infer_dependencies import Transactions
 from splitbrain.checkers.transactions.levels import MONOTONIC_ATOMIC_VIEW, ON_REQUEST, READ_ATOMIC
+from splitbrain.checkers.transactions.visibility import AtomicVisibility
 from support.isolation_oracle import confirm
 from support.transaction_notation import history
 

@@ -10,8 +10,8 @@ import pytest
 from splitbrain.checkers import Budget, Event, History, HistoryError, ModelError, formats
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.history.columnar import columns
-from splitbrain.checkers.history.columnar.lazy_json import LazyJsonTable
-from splitbrain.checkers.transactions import infer_dependencies
+from splitbrain.checkers.history.columnar.lazy_tables import LazyJsonTable
+from splitbrain.checkers.transactions import dependencies
 from splitbrain.checkers.transactions.check import check_isolation
 from support.isolation_oracle import compare, recorded
 from support.kernel_forms import uncompiled
@@ -77,7 +77,7 @@ def test_texts_mean_what_objects_mean(asked, answered, is_scanned, tmp_path):
     path = file_with(asked, answered, tmp_path)
     of_texts = formats.read(path)
     assert isinstance(of_texts.operations.recording.table, LazyJsonTable)
-    assert (infer_dependencies.scan_table(of_texts) is not None) == is_scanned
+    assert (dependencies.scan_table(of_texts) is not None) == is_scanned
     of_objects = History.of_events(msgspec.json.Decoder(Event).decode_lines(path.read_bytes()), str(path))
     with uncompiled():
         expected = answer(of_objects)

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check
 from splitbrain.checkers.models import multi_register as multi_register_model
-from splitbrain.checkers.transactions import infer_dependencies
+from splitbrain.checkers.transactions import dependencies
 
 SIZE = 1000
 
@@ -50,7 +50,7 @@ READS = {
 
 @pytest.mark.parametrize("rule", READS)
 def test_a_wrong_read_of_many_appends_is_explained(rule, monkeypatch):
-    parses, Element.comparisons = counted(monkeypatch, infer_dependencies, "parse_transaction"), 0
+    parses, Element.comparisons = counted(monkeypatch, dependencies, "parse_transaction"), 0
     assert check(concurrent(APPENDS, [("r", "x", READS[rule])]), "list-append").anomaly.rule == rule
     assert len(parses) < 20
     assert Element.comparisons < 50 * SIZE
@@ -59,7 +59,7 @@ def test_a_wrong_read_of_many_appends_is_explained(rule, monkeypatch):
 def test_one_long_read_witnesses_every_edge_of_a_long_cycle(monkeypatch):
     first, *middle, last = ([step] for step in APPENDS)
     ring = [[*first, ("append", "y", 2)], *middle, [*last, ("append", "y", 1)]]
-    parses, Element.comparisons = counted(monkeypatch, infer_dependencies, "parse_transaction"), 0
+    parses, Element.comparisons = counted(monkeypatch, dependencies, "parse_transaction"), 0
     anomaly = check(concurrent(*ring, [("r", "x", ELEMENTS), ("r", "y", [1, 2])]), "list-append").anomaly
     assert (anomaly.rule, len(anomaly.cycle)) == ("G0", SIZE)
     assert len(parses) < 4 * SIZE

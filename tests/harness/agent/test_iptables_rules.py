@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.iptables_rules import loss_rules, queue_marks, queue_rules
+from splitbrain.harness.agent.network.rules import loss_rules, queue_marks, queue_rules
 
 PEERS = ["10.0.0.1", "10.0.0.3"]
 

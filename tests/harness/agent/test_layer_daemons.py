@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import signal
 
-from splitbrain.harness.agent import layer_daemon_rpc
-from splitbrain.harness.agent.layer_daemons import FaultLayers
-from splitbrain.harness.agent.pid_file_process import Process
+from splitbrain.harness.agent import layer_rpc
+from splitbrain.harness.agent.layers import FaultLayers
+from splitbrain.harness.agent.processes.pid_file import Process
 
 
 def test_a_daemon_that_was_stuck_stays_a_problem_even_for_a_new_agent(tmp_path, monkeypatch):
@@ -18,7 +18,7 @@ def test_a_daemon_that_was_stuck_stays_a_problem_even_for_a_new_agent(tmp_path, 
         pid = Process(tmp_path / ".layers" / "launcher.pid").signal(signal.SIGSTOP)
         os.waitpid(pid, os.WUNTRACED)
         with monkeypatch.context() as patch:
-            patch.setattr(layer_daemon_rpc, "_TIMEOUT_S", 0.01)
+            patch.setattr(layer_rpc, "_TIMEOUT_S", 0.01)
             assert layers.find_problems() == ["the daemon of the launcher failed: timed out"]
         os.kill(pid, signal.SIGCONT)
         assert FaultLayers(tmp_path, tmp_path / "data").find_problems() == [

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent import libfaketime_probe
-from splitbrain.harness.agent.measurement_types import ClockShift
-from splitbrain.harness.agent.pid_file_process import Process
+from splitbrain.harness.agent import libfaketime
+from splitbrain.harness.agent.measurements import ClockShift
+from splitbrain.harness.agent.processes.pid_file import Process
 from support.waiting import eventually
 
 DEADLINE_S = 10.0
@@ -29,7 +29,7 @@ Start = Callable[[str], None]
 
 @pytest.fixture
 def variables(tmp_path: Path) -> dict[str, str]:
-    found = libfaketime_probe.environment_variables(tmp_path)
+    found = libfaketime.environment_variables(tmp_path)
     if found is None:
         pytest.skip("libfaketime is not installed: install the package libfaketime")
     shift(tmp_path, "+0.000")
@@ -47,7 +47,7 @@ def start(tmp_path: Path, variables: dict[str, str]) -> Iterator[Start]:
         eventually("it runs", (tmp_path / "ready").exists, DEADLINE_S)
         state = process.state()
         assert state is not None
-        assert libfaketime_probe.find_obstacle(state.pid, tmp_path) is None
+        assert libfaketime.find_obstacle(state.pid, tmp_path) is None
 
     yield start
     process.kill(DEADLINE_S)
@@ -56,14 +56,14 @@ def start(tmp_path: Path, variables: dict[str, str]) -> Iterator[Start]:
 def shift(directory: Path, text: str) -> None:
     new = directory / "new"
     new.write_text(text, encoding="ascii")
-    new.replace(directory / libfaketime_probe.FILE)
+    new.replace(directory / libfaketime.FILE)
 
 
 def test_a_shift_is_seen_once_the_process_has_read_its_clock(
     tmp_path: Path, variables: dict[str, str], start: Start
 ) -> None:
     def measured() -> ClockShift | None:
-        seen = libfaketime_probe.measure_shift(tmp_path, variables)
+        seen = libfaketime.measure_shift(tmp_path, variables)
         return None if seen.off_ns is None else seen
 
     start("time")
@@ -80,17 +80,17 @@ def test_a_process_that_does_not_read_its_clock_is_no_evidence(
 ) -> None:
     start("monotonic")
     shift(tmp_path, "+7200.000")
-    assert libfaketime_probe.measure_shift(tmp_path, variables) == ClockShift()
+    assert libfaketime.measure_shift(tmp_path, variables) == ClockShift()
 
 
 def test_a_process_without_the_library_is_out_of_reach(tmp_path: Path) -> None:
-    assert "has not loaded libfaketime" in str(libfaketime_probe.find_obstacle(os.getpid(), tmp_path))
+    assert "has not loaded libfaketime" in str(libfaketime.find_obstacle(os.getpid(), tmp_path))
 
 
 @pytest.mark.parametrize("folder", ["lib/aarch64-linux-gnu", "lib64", "lib", "local/lib"])
 def test_the_library_is_found_where_distributions_put_it(tmp_path: Path, folder: str) -> None:
-    assert libfaketime_probe.find_library(tmp_path) is None
+    assert libfaketime.find_library(tmp_path) is None
     library = tmp_path / folder / "faketime" / "libfaketimeMT.so.1"
     library.parent.mkdir(parents=True)
     library.touch()
-    assert libfaketime_probe.find_library(tmp_path) == library
+    assert libfaketime.find_library(tmp_path) == library

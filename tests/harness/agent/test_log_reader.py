@@ -6,16 +6,16 @@ import json
 
 import pytest
 
-from splitbrain.harness.agent.log_reader import LogFollower, count_printed_bytes, read_last_lines
-from splitbrain.harness.agent.node_supervisor import (
+from splitbrain.harness.agent.logs import LogFollower, count_printed_bytes, read_last_lines
+from splitbrain.harness.agent.processes.supervisor import (
     HEAD_BYTES,
     KEPT_PATTERNS_FILE,
     MAX_LOG_BYTES,
     read_log,
     shorten_log,
 )
-from splitbrain.harness.run.external_interference import find_log_offset
-from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
+from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.run.monitors import find_log_offset
 
 CHATTER = b"x" * 1023 + b"\n"
 FLOOD = CHATTER * (MAX_LOG_BYTES // len(CHATTER) + 1)

@@ -18,13 +18,13 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.agent.background_faults import has_spare_memory
-from splitbrain.harness.agent.iptables_chains import FilterError, Filters
-from splitbrain.harness.agent.iptables_rules import drop_rules
-from splitbrain.harness.agent.link_probes import Probe
-from splitbrain.harness.agent.measurement_types import DiskCounts
-from splitbrain.harness.agent.pid_file_process import Process
-from splitbrain.harness.agent.procfs import read_process_state
+from splitbrain.harness.agent.background import has_spare_memory
+from splitbrain.harness.agent.measurements import DiskCounts
+from splitbrain.harness.agent.network.chains import FilterError, Filters
+from splitbrain.harness.agent.network.probes import Probe
+from splitbrain.harness.agent.network.rules import drop_rules
+from splitbrain.harness.agent.processes.pid_file import Process
+from splitbrain.harness.agent.processes.procfs import read_process_state
 from support.waiting import eventually
 
 DEADLINE_S = 20.0
@@ -350,9 +350,9 @@ def test_a_filter_waits_for_its_moment_unless_that_has_passed_or_is_far_ahead(
     filters: Filters, monkeypatch: pytest.MonkeyPatch, ahead_s: float, waits: bool
 ) -> None:
     slept: list[float] = []
-    monkeypatch.setattr("splitbrain.harness.agent.iptables_chains.time.sleep", slept.append)
+    monkeypatch.setattr("splitbrain.harness.agent.network.chains.time.sleep", slept.append)
     now_ns = time.time_ns()
-    monkeypatch.setattr("splitbrain.harness.agent.iptables_chains.time.time_ns", lambda: now_ns)
+    monkeypatch.setattr("splitbrain.harness.agent.network.chains.time.time_ns", lambda: now_ns)
     filters.install("partition", [], at_ns=now_ns + int(ahead_s * 1e9))
     # Sleeps of a few milliseconds are subprocess waiting for its child.
     assert [seconds for seconds in slept if seconds > 0.1] == [ahead_s] * waits
@@ -369,7 +369,7 @@ def test_a_hanging_iptables_is_killed(monkeypatch: pytest.MonkeyPatch, tmp_path:
     program.write_text(f"#!{sys.executable}\nimport signal\nsignal.pause()\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    monkeypatch.setattr("splitbrain.harness.agent.iptables_chains._DEADLINE_S", 0.2)
+    monkeypatch.setattr("splitbrain.harness.agent.network.chains._DEADLINE_S", 0.2)
     with pytest.raises(FilterError, match="iptables-save did not finish within 0 s"):
         Filters("SB-test-n1").caught()
 

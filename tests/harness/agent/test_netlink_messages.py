@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.netlink_messages import parse_error_code
-from splitbrain.harness.agent.nfqueue import (
+from splitbrain.harness.agent.network.netlink import parse_error_code
+from splitbrain.harness.agent.network.nfqueue import (
     ACCEPT,
     REPEAT,
     Packet,

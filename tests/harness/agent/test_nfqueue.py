@@ -11,9 +11,9 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from splitbrain.harness.agent.iptables_rules import queue_rules
-from splitbrain.harness.agent.nfqueue import PacketQueue, QueueSocket
-from splitbrain.harness.agent.traffic_shaping_model import PacketSchedule, Scheduler, Traffic
+from splitbrain.harness.agent.network.nfqueue import PacketQueue, QueueSocket
+from splitbrain.harness.agent.network.rules import queue_rules
+from splitbrain.harness.agent.network.shaping import PacketSchedule, Scheduler, Traffic
 from support.waiting import eventually
 
 pytestmark = pytest.mark.local

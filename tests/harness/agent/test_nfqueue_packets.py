@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from splitbrain.harness.environments.docker import run_resources
+from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import archive_context, ensure_node_image
 from support import ROOT, SUPPORT
@@ -264,7 +264,7 @@ def two_containers() -> Iterator[Run]:
     wire = ["env", "PYTHONPATH=/opt", "python3", "/opt/packet_probe.py"]
     with engine_client() as client:
         try:
-            subnet = run_resources.create_network(client, name, None, internal=True)
+            subnet = resources.create_network(client, name, None, internal=True)
             peer, ours = (start(client, name, image, str(subnet[number])) for number in (2, 3))
 
             def run(traffic: dict[str, float] | None, **options: object) -> Measurement:
@@ -277,17 +277,17 @@ def two_containers() -> Iterator[Run]:
             assert next(echo).startswith(b"ready")
             yield run
         finally:
-            for container in run_resources.list_containers(client, name):
-                run_resources.remove_container(client, container)
-            for network in run_resources.list_networks(client, name):
-                run_resources.remove_network(client, network)
+            for container in resources.list_containers(client, name):
+                resources.remove_container(client, container)
+            for network in resources.list_networks(client, name):
+                resources.remove_network(client, network)
 
 
 def start(client: DockerClient, run: str, image: str, address: str) -> str:
     """Return the name of a new container with the agent and the probe in /opt."""
     name = f"{run}-{address}"
-    labels = run_resources.run_labels(run) | {"splitbrain.test": "1"}
-    run_resources.create_container(client, run_resources.ContainerSpec(name, "wire", image, run, address, labels))
+    labels = resources.run_labels(run) | {"splitbrain.test": "1"}
+    resources.create_container(client, resources.ContainerSpec(name, "wire", image, run, address, labels))
     files = {f"agent/{file.name}": file.read_bytes() for file in AGENT.glob("*.py")}
     client.api.put_archive(
         name,

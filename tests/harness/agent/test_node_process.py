@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.node_process import NodeTree, decode_exit_status
-from splitbrain.harness.agent.node_supervisor import MAX_LOG_BYTES, lock_log, read_log, shorten_log
-from splitbrain.harness.agent.pid_file_process import ProcessError
-from splitbrain.harness.agent.procfs import read_process_state
+from splitbrain.harness.agent.processes.pid_file import ProcessError
+from splitbrain.harness.agent.processes.procfs import read_process_state
+from splitbrain.harness.agent.processes.supervisor import MAX_LOG_BYTES, lock_log, read_log, shorten_log
+from splitbrain.harness.agent.processes.tree import NodeTree, decode_exit_status
 from support.waiting import eventually
 
 DEADLINE_S = 10.0

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.pid_file_process import Process, ProcessError
-from splitbrain.harness.agent.procfs import read_process_state
+from splitbrain.harness.agent.processes.pid_file import Process, ProcessError
+from splitbrain.harness.agent.processes.procfs import read_process_state
 from support.waiting import eventually
 
 DEADLINE_S = 10.0

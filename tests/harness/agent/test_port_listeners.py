@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from splitbrain.harness.agent.port_listeners import Port
-from splitbrain.harness.agent.procfs import ProcessState, descendants, read_process_state
+from splitbrain.harness.agent.network.ports import Port
+from splitbrain.harness.agent.processes.procfs import ProcessState, descendants, read_process_state
 from support.waiting import eventually
 
 DEADLINE_S = 10.0

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from splitbrain.harness.agent.measurement_types import CpuQuota
-from splitbrain.harness.agent.procfs import read_cpu_quota
+from splitbrain.harness.agent.measurements import CpuQuota
+from splitbrain.harness.agent.processes.procfs import read_cpu_quota
 
 
 def written(root: Path, files: dict[str, str]) -> Path:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.systemd_service import SystemdService
-from splitbrain.harness.environments.ssh import install_and_clean
+from splitbrain.harness.agent.processes.systemd import SystemdService
+from splitbrain.harness.environments.ssh import installation
 
 DEADLINE_S = 20.0
 _FAKE = """#!/bin/sh
@@ -55,7 +55,7 @@ def directory(tmp_path: Path) -> Path:
 
 
 def clean(directory: Path) -> list[str]:
-    script = Path(install_and_clean.__file__).with_name("clean.sh").read_bytes()
+    script = Path(installation.__file__).with_name("clean.sh").read_bytes()
     command = ["sh", "-s", directory.parents[1], "SB-12345678-"]
     done = subprocess.run(command, input=script, capture_output=True, check=True, timeout=DEADLINE_S)
     return done.stdout.decode().splitlines()

@@ -11,13 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.traffic_shaping_model import (
-    BACKLOG_MS,
-    REORDER_DELAY_MS,
-    PacketSchedule,
-    Scheduler,
-    Traffic,
-)
+from splitbrain.harness.agent.network.shaping import BACKLOG_MS, REORDER_DELAY_MS, PacketSchedule, Scheduler, Traffic
 from support.sweeps import sweep
 
 MS = 1_000_000

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.campaign.compare import compare_campaigns
-from splitbrain.harness.campaign.failure_groups import count_flaky, find_failure_versions
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.campaign.gate.compare import compare_campaigns
+from splitbrain.harness.campaign.gate.failures import count_flaky, find_failure_versions
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import CELL, STALE, figures
 
 LOST = Signature("linearizable", "no order explains it", "read after write")

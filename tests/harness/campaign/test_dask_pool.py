@@ -13,10 +13,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.campaign.local_pool import RunLimits, Task
-from splitbrain.harness.campaign.record_run_exit import LostViolationError
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
-from splitbrain.harness.stored_runs.job_and_row_files import Assignment, load_row
+from splitbrain.harness.campaign.pools.exits import LostViolationError
+from splitbrain.harness.campaign.pools.local import RunLimits, Task
+from splitbrain.harness.stored_runs.files import Assignment, load_row
+from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, Rows, started, summary, the_campaign
 from support.waiting import eventually
 
@@ -116,9 +116,9 @@ def test_a_failure_comes_home_whole(splitbrain):
 
 @pytest.mark.filterwarnings("ignore")
 def test_where_no_scheduler_answers_it_is_one_line(splitbrain, monkeypatch):
-    from splitbrain.harness.campaign import dask_pool
+    from splitbrain.harness.campaign.pools import dask
 
-    monkeypatch.setattr(dask_pool, "_CONNECT_TIMEOUT_S", 1)
+    monkeypatch.setattr(dask, "_CONNECT_TIMEOUT_S", 1)
     code, out, err = splitbrain(
         *("campaign", *SHORT, "--seeds", "1", "--engine", "dask", "--scheduler", "tcp://127.0.0.1:1")
     )
@@ -132,9 +132,9 @@ def test_where_no_scheduler_answers_it_is_one_line(splitbrain, monkeypatch):
 def test_a_scheduler_without_workers_is_one_line(splitbrain, monkeypatch):
     from distributed import LocalCluster
 
-    from splitbrain.harness.campaign import dask_pool
+    from splitbrain.harness.campaign.pools import dask
 
-    monkeypatch.setattr(dask_pool, "_CONNECT_TIMEOUT_S", 1)
+    monkeypatch.setattr(dask, "_CONNECT_TIMEOUT_S", 1)
     with LocalCluster(processes=False, n_workers=0, dashboard_address=None, protocol="tcp", host="127.0.0.1") as none:
         address = none.scheduler_address
         code, out, err = splitbrain("campaign", *SHORT, "--seeds", "1", "--engine", "dask", "--scheduler", address)
@@ -144,28 +144,28 @@ def test_a_scheduler_without_workers_is_one_line(splitbrain, monkeypatch):
 
 def test_a_run_whose_worker_is_lost_before_its_files_are_home_is_repeated(tmp_path):
     """Then dask calls it lost until another worker has made it."""
-    from splitbrain.harness.campaign import dask_pool
+    from splitbrain.harness.campaign.pools import dask
 
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     task = Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=RunLimits(1.0, 256))
-    packed = dask_pool.pack_run(dask_pool.RemoteRun(Rows()("valid"), {"results.json": b"{}"}))
+    packed = dask.pack_run(dask.RemoteRun(Rows()("valid"), {"results.json": b"{}"}))
     future = SimpleNamespace(status="lost", exception=lambda: None, result=lambda: packed)
-    assert dask_pool._fetch_run(task, future, client=None).verdict == "valid"
+    assert dask._fetch_run(task, future, client=None).verdict == "valid"
     assert (tmp_path / "results.json").exists()
 
 
 def test_a_violation_whose_files_cannot_be_saved_at_home_is_not_repeated(tmp_path):
-    from splitbrain.harness.campaign import dask_pool
-    from splitbrain.harness.campaign.record_run_exit import recover_killed_run
+    from splitbrain.harness.campaign.pools import dask
+    from splitbrain.harness.campaign.pools.exits import recover_killed_run
     from splitbrain.harness.run import violation_marker
 
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     task = Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=RunLimits(1.0, 256))
     violation_marker.reserve(tmp_path)
     (tmp_path / "history.jsonl").symlink_to("/dev/full")
-    packed = dask_pool.pack_run(dask_pool.RemoteRun(Rows()("invalid"), {"history.jsonl": b"{}", "results.json": b"{}"}))
+    packed = dask.pack_run(dask.RemoteRun(Rows()("invalid"), {"history.jsonl": b"{}", "results.json": b"{}"}))
     with pytest.raises(OSError, match="No space left"):
-        dask_pool._fetch_run(task, SimpleNamespace(exception=lambda: None, result=lambda: packed), client=None)
+        dask._fetch_run(task, SimpleNamespace(exception=lambda: None, result=lambda: packed), client=None)
     assert recover_killed_run(tmp_path, tmp_path, assignment).may_hide_failure
 
 
@@ -173,11 +173,11 @@ def test_a_violation_whose_files_cannot_be_saved_at_home_is_not_repeated(tmp_pat
     ("error", "was_lost"), [(LostViolationError("disk full"), True), (OSError("disk full"), False)]
 )
 def test_the_type_of_a_workers_error_says_whether_a_violation_was_lost(tmp_path, error, was_lost):
-    from splitbrain.harness.campaign import dask_pool
+    from splitbrain.harness.campaign.pools import dask
 
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     run = tmp_path / "c" / "j"
     run.mkdir(parents=True)
     task = Task(store=tmp_path, run=run, assignment=assignment, limits=RunLimits(1.0, 256))
-    dask_pool._fetch_run(task, SimpleNamespace(exception=lambda: error), client=None)
+    dask._fetch_run(task, SimpleNamespace(exception=lambda: error), client=None)
     assert load_row(run).may_hide_failure == was_lost

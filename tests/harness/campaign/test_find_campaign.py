@@ -10,16 +10,16 @@ from datetime import UTC, datetime
 import pytest
 
 from splitbrain.harness.campaign.directory import Definition, create_directory
-from splitbrain.harness.campaign.expand_plan import expand_cells, expand_seeds
-from splitbrain.harness.campaign.find_campaign import (
+from splitbrain.harness.campaign.find import (
     find_campaign,
     find_campaign_for_gate,
     find_campaign_to_resume,
     list_campaigns,
 )
-from splitbrain.harness.campaign.load_plan import load_plan
+from splitbrain.harness.campaign.plan.expand import expand_cells, expand_seeds
+from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.stored_runs.cell_and_job_types import Job
+from splitbrain.harness.stored_runs.jobs import Job
 
 PLAN = 'name = "night"\ntime_limit_s = 1\n[axes]\nenv = "sim"\nnodes = 3\nrate = 50\n[seeds]\ncount = 1\n'
 NOW = 1_800_000_000.0

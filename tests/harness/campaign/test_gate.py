@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.gate import PlannedRuns, evaluate_gate
-from splitbrain.harness.campaign.performance_thresholds import parse_threshold
-from splitbrain.harness.campaign.plan_schema import Coverage, Gate
-from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.campaign.gate.decision import PlannedRuns, evaluate_gate
+from splitbrain.harness.campaign.plan.schema import Coverage, Gate
+from splitbrain.harness.campaign.plan.thresholds import parse_threshold
+from splitbrain.harness.signature import Signature
 from support.campaigns import CELL, STALE, accepting, figures
 
 LOST = Signature("linearizable", "no order explains it", "read after write")

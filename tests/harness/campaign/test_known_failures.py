@@ -7,14 +7,14 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign import known_failures
-from splitbrain.harness.campaign.compare import compare_campaigns
-from splitbrain.harness.campaign.gate import evaluate_gate
-from splitbrain.harness.campaign.plan_schema import Gate
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.stored_runs.upgrade_legacy_records import Spellings
+from splitbrain.harness.campaign.gate import baseline
+from splitbrain.harness.campaign.gate.compare import compare_campaigns
+from splitbrain.harness.campaign.gate.decision import evaluate_gate
+from splitbrain.harness.campaign.plan.schema import Gate
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.legacy import Spellings
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from support.campaigns import CELL, STALE, accepting, summary
 
 LOST = Signature("linearizable", "lost write")
@@ -36,9 +36,9 @@ def failed(rows):
 def accept(tmp_path):
     """A function: the baseline of these runs, written to a file and read again."""
 
-    def written(*accepted, before=known_failures.EMPTY_BASELINE):
-        known_failures.write_baseline(tmp_path / "known.json", accepted, before)
-        return known_failures.read_baseline(tmp_path / "known.json")
+    def written(*accepted, before=baseline.EMPTY_BASELINE):
+        baseline.write_baseline(tmp_path / "known.json", accepted, before)
+        return baseline.read_baseline(tmp_path / "known.json")
 
     return written
 

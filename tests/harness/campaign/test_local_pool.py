@@ -15,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign import local_pool
-from splitbrain.harness.campaign.gate import evaluate_gate
-from splitbrain.harness.campaign.local_pool import ChildProcesses, RunLimits, Task, run_all, run_process
-from splitbrain.harness.campaign.plan_schema import Gate
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
-from splitbrain.harness.stored_runs.job_and_row_files import Assignment
+from splitbrain.harness.campaign.gate.decision import evaluate_gate
+from splitbrain.harness.campaign.plan.schema import Gate
+from splitbrain.harness.campaign.pools import local
+from splitbrain.harness.campaign.pools.local import ChildProcesses, RunLimits, Task, run_all, run_process
+from splitbrain.harness.stored_runs.files import Assignment
+from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import CELL
 from support.waiting import eventually
 
@@ -31,9 +31,9 @@ SIM = ["--env", "sim", "--nodes", "3", "--nemesis", "none", "--seed", "1", "--ti
 
 def program(monkeypatch, text):
     """Let runs be this program instead, under the limits that they have."""
-    header = "from splitbrain.harness.campaign.forkserver import serve_fork_requests"
+    header = "from splitbrain.harness.campaign.pools.forkserver import serve_fork_requests"
     text = f"{header}\nif serve_fork_requests(): exec({text!r})"
-    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", (sys.executable, "-c", text))
+    monkeypatch.setattr(local, "FORK_SERVER_COMMAND", (sys.executable, "-c", text))
 
 
 @pytest.fixture
@@ -85,8 +85,8 @@ def test_without_results_no_exit_is_a_verdict(tmp_path, monkeypatch, text, ended
 
 def test_a_run_may_take_no_more_memory_than_the_campaign(tmp_path, monkeypatch, children):
     program(monkeypatch, "import resource, sys; print(resource.getrlimit(resource.RLIMIT_AS), file=sys.stderr)")
-    limited = ("prlimit", f"--as={1 << 30}", *local_pool.FORK_SERVER_COMMAND)
-    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", limited)
+    limited = ("prlimit", f"--as={1 << 30}", *local.FORK_SERVER_COMMAND)
+    monkeypatch.setattr(local, "FORK_SERVER_COMMAND", limited)
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == str((1 << 30, 1 << 30))
 
 
@@ -104,7 +104,7 @@ def test_one_that_takes_too_long_is_ended_with_all_its_children(tmp_path, monkey
 
 
 def test_one_that_will_not_end_is_killed(tmp_path, monkeypatch, children):
-    monkeypatch.setattr(local_pool, "_GRACE_S", 0.2)
+    monkeypatch.setattr(local, "_GRACE_S", 0.2)
     program(monkeypatch, "import signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN); time.sleep(1000)")
     assert run_process([], tmp_path, tmp_path, RunLimits(1.0, 8192), children).ended == "out of time"
 
@@ -117,7 +117,7 @@ def test_stopping_ends_those_under_way_and_lets_none_begin(tmp_path, monkeypatch
         target=lambda: ends.append(run_process([], tmp_path / "a", tmp_path, AMPLE, children).ended)
     )
     thread.start()
-    eventually("it has begun", (tmp_path / "a" / local_pool.OUTPUT).exists, DEADLINE_S)
+    eventually("it has begun", (tmp_path / "a" / local.OUTPUT).exists, DEADLINE_S)
     children.stop()
     thread.join(DEADLINE_S)
     assert ends == ["interrupted"]
@@ -127,8 +127,8 @@ def test_stopping_ends_those_under_way_and_lets_none_begin(tmp_path, monkeypatch
 _PARENT = """
 import sys, threading
 from pathlib import Path
-from splitbrain.harness.campaign.local_pool import RunLimits, run_process
-from splitbrain.harness.campaign.local_pool import ChildProcesses
+from splitbrain.harness.campaign.pools.local import RunLimits, run_process
+from splitbrain.harness.campaign.pools.local import ChildProcesses
 run = Path(sys.argv[1])
 words = ["--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "100000", "--seed", "1"]
 run_process(words, run, run, RunLimits(1000.0, 8192), ChildProcesses())
@@ -180,10 +180,10 @@ def test_a_run_finds_nothing_that_another_left(tmp_path, monkeypatch, children):
         run = tmp_path / str(memory_mb)
         run.mkdir()
         run_process([], run, tmp_path, RunLimits(DEADLINE_S, memory_mb), children)
-        found.append(json.loads((run / local_pool.OUTPUT).read_text()))
+        found.append(json.loads((run / local.OUTPUT).read_text()))
         assert found[-1].pop("leads a group")
         assert found[-1].pop("memory") == [memory_mb << 20, resource.getrlimit(resource.RLIMIT_AS)[1]]
-        assert found[-1].pop("files") == [os.devnull, os.devnull, str(run / local_pool.OUTPUT)]
+        assert found[-1].pop("files") == [os.devnull, os.devnull, str(run / local.OUTPUT)]
     assert found[0] == found[1], "also the starter is the same"
 
 
@@ -199,7 +199,7 @@ def test_a_run_whose_starter_is_killed_counts_as_killed_and_the_next_has_another
 
 
 def test_without_a_starter_a_run_has_crashed(tmp_path, monkeypatch):
-    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", (sys.executable, "-c", "raise SystemExit(7)"))
+    monkeypatch.setattr(local, "FORK_SERVER_COMMAND", (sys.executable, "-c", "raise SystemExit(7)"))
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     (row,) = run_all([Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=AMPLE)], jobs=1)
     assert (row.verdict, row.reason) == ("crash", "crash: the process that starts runs has ended with exit code 7")
@@ -207,8 +207,8 @@ def test_without_a_starter_a_run_has_crashed(tmp_path, monkeypatch):
 
 def test_a_starter_may_print_while_it_starts(tmp_path, monkeypatch, children):
     program(monkeypatch, "import sys; print('begun', file=sys.stderr)")
-    *command, text = local_pool.FORK_SERVER_COMMAND
-    monkeypatch.setattr(local_pool, "FORK_SERVER_COMMAND", (*command, f"print('hello', flush=True)\n{text}"))
+    *command, text = local.FORK_SERVER_COMMAND
+    monkeypatch.setattr(local, "FORK_SERVER_COMMAND", (*command, f"print('hello', flush=True)\n{text}"))
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == "begun"
 
 
@@ -223,7 +223,7 @@ def test_a_starter_that_was_killed_between_runs_is_replaced(tmp_path, monkeypatc
 _IMPORTS = """
 import os, sys
 from importlib import import_module
-from splitbrain.harness.campaign.forkserver import PRELOADED_MODULES
+from splitbrain.harness.campaign.pools.forkserver import PRELOADED_MODULES
 for name in PRELOADED_MODULES:
     import_module(name)
 threads, before = len(os.listdir("/proc/self/task")), set(sys.modules)

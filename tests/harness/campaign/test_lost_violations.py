@@ -15,15 +15,16 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.campaign import merge, record_run_exit
+from splitbrain.harness.campaign import merge
 from splitbrain.harness.campaign.directory import CampaignDirectory
-from splitbrain.harness.campaign.record_run_exit import RESULTS_LOST
+from splitbrain.harness.campaign.pools import exits
+from splitbrain.harness.campaign.pools.exits import RESULTS_LOST
 from splitbrain.harness.campaign.runner import write_summary
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run import runner, violation_marker
 from splitbrain.harness.run.violation_marker import CheckState
-from splitbrain.harness.stored_runs.job_and_row_files import load_assignment, load_row
-from splitbrain.harness.stored_runs.sqlite_index import open_catalogue
+from splitbrain.harness.stored_runs.catalogue import open_catalogue
+from splitbrain.harness.stored_runs.files import load_assignment, load_row
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
 DEADLINE_S = 120.0
@@ -161,13 +162,11 @@ def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(c
         raise EnvironmentFailure("No space left on device")
 
     run = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}") / f"000-{SEEN_BROKEN}"
-    monkeypatch.setattr(record_run_exit, "save", full)
+    monkeypatch.setattr(exits, "save", full)
     for ended in ("ended", "crash"):
         with pytest.raises(EnvironmentFailure) as failure:
-            record_run_exit.record_exit(
-                run.parents[1], run, load_assignment(run), record_run_exit.ProcessExit(ended, 1.0)
-            )
-        assert isinstance(pickle.loads(pickle.dumps(failure.value)), record_run_exit.LostViolationError)
+            exits.record_exit(run.parents[1], run, load_assignment(run), exits.ProcessExit(ended, 1.0))
+        assert isinstance(pickle.loads(pickle.dumps(failure.value)), exits.LostViolationError)
 
 
 @pytest.mark.parametrize(
@@ -273,8 +272,8 @@ def test_a_tolerated_crash_does_not_replace_a_lost_violation_of_the_same_run(spl
     for shard, reason in ((shards[1], "Segmentation fault"), (twin, RESULTS_LOST)):
         run = shard / "000-2"
         forget_ending(run)
-        process_exit = record_run_exit.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
-        record_run_exit.record_exit(shard.parent, run, load_assignment(run), process_exit)
+        process_exit = exits.ProcessExit("crash", 1.0, reason, may_have_lost_violation=shard is twin)
+        exits.record_exit(shard.parent, run, load_assignment(run), process_exit)
         write_summary(CampaignDirectory(shard.parent, shard))
     splitbrain("merge", *shards, twin)
     code, out, _ = splitbrain("gate", "campaign", "--max-unknown", 1)

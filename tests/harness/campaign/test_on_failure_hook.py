@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.campaign import on_failure_hook
-from splitbrain.harness.campaign.on_failure_hook import FailureHook, build_environment
-from splitbrain.harness.failure_signature import Signature
+from splitbrain.harness.campaign import hook
+from splitbrain.harness.campaign.hook import FailureHook, build_environment
+from splitbrain.harness.signature import Signature
 
 LOST = Signature("linearizable", "no order explains it", "read after write")
 
@@ -55,7 +55,7 @@ def test_what_it_says_and_that_it_failed_is_said(told, rows):
 
 @pytest.mark.parametrize("command", ["sleep 1000", "sleep 1000 & wait"])
 def test_one_that_hangs_is_stopped_with_all_its_children(told, rows, monkeypatch, command):
-    monkeypatch.setattr(on_failure_hook, "_TIMEOUT_S", 0.3)
+    monkeypatch.setattr(hook, "_TIMEOUT_S", 0.3)
     assert told(command, rows("invalid")) == ["stopped after 0.3 s"]
 
 

@@ -12,15 +12,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from splitbrain.harness.campaign.expand_plan import expand_cells, expand_jobs, expand_seeds, select_shard
-from splitbrain.harness.campaign.gate import list_required_faults
-from splitbrain.harness.campaign.load_plan import load_plan, parse_seeds
-from splitbrain.harness.campaign.plan_schema import Plan
-from splitbrain.harness.define_test import node_names
+from splitbrain.harness.campaign.gate.decision import list_required_faults
+from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
+from splitbrain.harness.campaign.plan.load import load_plan, parse_seeds
+from splitbrain.harness.campaign.plan.schema import Plan
+from splitbrain.harness.definition import node_names
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell, parse_run_command
+from splitbrain.harness.nemesis.option import parse_nemesis
+from splitbrain.harness.stored_runs.jobs import Cell, parse_run_command
 from splitbrain.harness.test import Test
 from support import ROOT
 

@@ -12,11 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign import delete_generated_files, retention
-from splitbrain.harness.campaign.audit_completeness import audit_campaign
+from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
-from splitbrain.harness.campaign.plan_schema import StoreBudget
-from splitbrain.harness.campaign.prune_whole_store import prune_store
+from splitbrain.harness.campaign.plan.schema import StoreBudget
+from splitbrain.harness.campaign.prune import files as generated_files
+from splitbrain.harness.campaign.prune import retention
+from splitbrain.harness.campaign.prune.store import prune_store
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import stamp
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
@@ -208,8 +209,8 @@ def test_all_optional_files_that_splitbrain_wrote_go(splitbrain, campaign_of, st
     single = shutil.copytree(run, store / "register-sim-shrunk" / stamp(), ignore=shutil.ignore_patterns(*OF_A_JOB))
     for shrunk in (single, shutil.copytree(single, run / "shrunk")):
         add_files(shrunk, "shrink.json", "timeline.txt")
-    delete_generated_files.delete_campaign(campaign)
-    delete_generated_files.delete(delete_generated_files.list_run_files(single))
+    generated_files.delete_campaign(campaign)
+    generated_files.delete(generated_files.list_run_files(single))
     assert (campaign.exists(), files(single)) == (False, [])
 
 
@@ -224,7 +225,7 @@ def test_nothing_stays_of_the_campaigns_of_earlier_releases(archive, tmp_path):
     campaigns = [path.parent for path in tmp_path.glob("*/store/*/campaign.json")]
     assert campaigns
     for campaign in campaigns:
-        delete_generated_files.delete_campaign(campaign)
+        generated_files.delete_campaign(campaign)
     assert [path for campaign in campaigns for path in files(campaign)] == []
 
 
@@ -245,7 +246,7 @@ def test_a_deletion_that_was_interrupted_is_completed(night, store, monkeypatch)
     old, by_old_version, newest = night(4), night(3), night(1)
     mine = add_files(by_old_version.rename(store / ".pruned-0123456789abcdef"), "000-1/notes.txt")
     mine += add_files(store, ".pruned-notes/report.md")
-    delete = delete_generated_files.delete
+    delete = generated_files.delete
 
     def interrupted(paths):
         if any(old in path.parents for path in paths):
@@ -254,7 +255,7 @@ def test_a_deletion_that_was_interrupted_is_completed(night, store, monkeypatch)
         delete(paths)
 
     with monkeypatch.context() as patch:
-        patch.setattr(delete_generated_files, "delete", interrupted)
+        patch.setattr(generated_files, "delete", interrupted)
         with pytest.raises(KeyboardInterrupt):
             pruned(store, days=2)
     pruned(store, days=90)

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 from ruamel.yaml import YAML
 
-from splitbrain.harness.campaign.load_plan import load_plan
+from splitbrain.harness.campaign.plan.load import load_plan
 from support import ROOT
 from support.sweeps import sweep
 

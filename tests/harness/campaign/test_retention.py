@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from splitbrain.harness.campaign.plan_schema import Keep
-from splitbrain.harness.campaign.retention import Retention
+from splitbrain.harness.campaign.plan.schema import Keep
+from splitbrain.harness.campaign.prune.retention import Retention
 from support.campaigns import save_rows
 
 KILOBYTE = 1000

@@ -14,7 +14,7 @@ import jsonschema
 import pytest
 
 from splitbrain.harness.campaign.directory import CampaignDirectory
-from splitbrain.harness.stored_runs.job_and_row_files import load_row
+from splitbrain.harness.stored_runs.files import load_row
 from support.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, started, summary, the_campaign
 from support.waiting import eventually
 

@@ -47,13 +47,13 @@ def test_it_works_on_a_machine_without_any_programs(
 @pytest.mark.parametrize(
     ("target", "replacement", "found", "remedy"),
     [
-        ("platform_support.find_spec", lambda name: None, "greenlet is missing", "pip install greenlet"),
-        ("platform_support.SUPPORTED_VERSIONS", ((3, 1),), "needs CPython 3.1", "--env local"),
+        ("support.find_spec", lambda name: None, "greenlet is missing", "pip install greenlet"),
+        ("support.SUPPORTED_VERSIONS", ((3, 1),), "needs CPython 3.1", "--env local"),
         ("_SECCOMP_SCRIPT", "raise PermissionError(1, 'no')", "seccomp listener is not permitted", "allow the system"),
     ],
 )
 def test_it_says_why_programs_cannot_be_simulated(monkeypatch, target, replacement, found, remedy) -> None:
-    if reason := doctor.platform_support.why_unavailable():
+    if reason := doctor.support.why_unavailable():
         pytest.skip(reason)
     check = next(check for check in CHECKS if check.name == "program simulator")
     assert doctor._diagnose(check).present

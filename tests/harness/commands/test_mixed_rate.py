@@ -2,10 +2,10 @@
 
 import pytest
 
-from splitbrain.harness.campaign.expand_plan import expand_cells
-from splitbrain.harness.campaign.load_plan import load_plan
+from splitbrain.harness.campaign.plan.expand import expand_cells
+from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 
 
 def rates(axes, **plan):

@@ -33,7 +33,7 @@ def test_an_option_is_suggested_only_if_it_makes_the_history_valid(rows, option,
 
 
 def test_a_long_history_is_not_checked_again_only_for_a_hint(tmp_path, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.inference.check_with_inference.MAX_OPERATIONS_FOR_WEAKER_PROMISE", 2)
+    monkeypatch.setattr("splitbrain.checkers.inference.check.MAX_OPERATIONS_FOR_WEAKER_PROMISE", 2)
     strict = run(write_turns(tmp_path / "history.jsonl", *REDELIVERED))
     assert (strict.exit_code, "total-queue" in strict.stdout) == (1, False)
 

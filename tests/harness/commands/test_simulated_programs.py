@@ -16,25 +16,23 @@ from hypothesis.errors import NoSuchExample
 from msgspec.structs import replace
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate, strategies
-from splitbrain.harness.campaign.delete_generated_files import delete, list_run_files
-from splitbrain.harness.environments.sim_programs import platform_support
-from splitbrain.harness.environments.sim_programs.process_channel import read_process_state
+from splitbrain.harness.campaign.prune.files import delete, list_run_files
+from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.environments.sim.programs.channel import read_process_state
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run import build_and_run
-from splitbrain.harness.run.replay_artefact import read_artefact
+from splitbrain.harness.replay.artefact import read_artefact
+from splitbrain.harness.run import launch
 from splitbrain.harness.shrink.attempt import try_candidate
-from splitbrain.harness.shrink.original_as_simulated_test import read_failure, to_original
-from splitbrain.harness.shrink.program_search import ProgramSearch
-from splitbrain.harness.shrink.worker_pool import WorkerPool
+from splitbrain.harness.shrink.original import read_failure, to_original
+from splitbrain.harness.shrink.pool import WorkerPool
+from splitbrain.harness.shrink.programs import ProgramSearch
 from splitbrain.harness.store import save
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT
 from support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(
-    platform_support.why_unavailable() is not None, reason="programs cannot be simulated here"
-)
+pytestmark = pytest.mark.skipif(support.why_unavailable() is not None, reason="programs cannot be simulated here")
 
 QUEUE = str(ROOT / "examples" / "job_queue" / "job_queue.py")
 REGISTER = str(ROOT / "examples" / "async_register" / "async_register.py")
@@ -209,7 +207,7 @@ def test_an_error_in_the_second_run_does_not_lose_the_violation(failed, tmp_path
     def refuse(*_):
         raise UsageError("refused")
 
-    monkeypatch.setattr(build_and_run, "_run_again", refuse)
+    monkeypatch.setattr(launch, "_run_again", refuse)
     results = run_case(read_artefact(failed).definition, tmp_path).results
     assert (results.verdict, results.is_repeatable) == ("invalid", False)
 

@@ -8,8 +8,8 @@ from queue import SimpleQueue
 
 import pytest
 
-from splitbrain.harness.environments import agent_rpc_client
-from splitbrain.harness.environments.agent_rpc_client import AgentLink
+from splitbrain.harness.environments.real import rpc
+from splitbrain.harness.environments.real.rpc import AgentLink
 from splitbrain.harness.errors import EnvironmentFailure
 from support.waiting import async_eventually
 
@@ -79,7 +79,7 @@ class Agents:
 
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch):
-    monkeypatch.setattr(agent_rpc_client, "_INITIAL_BACKOFF_S", 0.001)
+    monkeypatch.setattr(rpc, "_INITIAL_BACKOFF_S", 0.001)
 
 
 def talk(agents, test, attempts=5):
@@ -209,7 +209,7 @@ def test_an_agent_that_cannot_be_reached_is_a_failure_after_all_attempts_and_is_
 
 
 def test_an_agent_that_could_not_be_reached_is_tried_again_after_a_respite(monkeypatch):
-    monkeypatch.setattr(agent_rpc_client, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(rpc, "_COOLDOWN_S", 0.0)
     agents = Agents(ConnectionRefusedError("refused"), echo)
 
     async def test(link):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.asyncio_helpers import gather_all, run_in_thread, run_program
+from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread, run_program
 from splitbrain.harness.errors import EnvironmentFailure
 from support.waiting import eventually
 

@@ -8,8 +8,8 @@ import signal
 
 import pytest
 
-from splitbrain.harness.environments import asyncio_runtime
-from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
+from splitbrain.harness.environments.real import runtime as asyncio_runtime
+from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.errors import Interrupted
 
 FOR_EVER_S = 60.0

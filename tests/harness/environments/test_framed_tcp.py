@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed
-from splitbrain.harness.environments.framed_tcp import connect
+from splitbrain.harness.environments.real.network import connect
 
 
 def converse(serve, talk):

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
-from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.base import ClockSetting
-from splitbrain.harness.environments.local import LocalEnvironment, PipeChannel
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.environments.local.environment import LocalEnvironment, PipeChannel
+from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.base import System
 
@@ -28,7 +28,7 @@ class Refusing(System):
         return ["/no/such/program"]
 
 
-@pytest.mark.skipif(reexec_in_namespace.is_inside(), reason="asks what happens outside")
+@pytest.mark.skipif(namespaces.is_inside(), reason="asks what happens outside")
 def test_setup_is_refused_outside_the_namespace(echo: System, session: Session) -> None:
     async def unreachable() -> None:
         raise AssertionError("setup must not succeed")

@@ -9,8 +9,8 @@ from queue import SimpleQueue
 
 import pytest
 
-from splitbrain.harness.environments import agent_rpc_client
-from splitbrain.harness.environments.agent_rpc_client import AgentLink, Channel
+from splitbrain.harness.environments.real import rpc
+from splitbrain.harness.environments.real.rpc import AgentLink, Channel
 from splitbrain.harness.errors import EnvironmentFailure
 
 
@@ -60,7 +60,7 @@ ATTEMPTS = 5
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the pauses between attempts."""
-    monkeypatch.setattr(agent_rpc_client, "_INITIAL_BACKOFF_S", 0.0)
+    monkeypatch.setattr(rpc, "_INITIAL_BACKOFF_S", 0.0)
 
 
 def played(test: Callable[[Machine, AgentLink], Awaitable[None]]) -> None:
@@ -84,7 +84,7 @@ async def refused(link: AgentLink) -> str:
 
 
 def test_a_lost_machine_is_tried_once_after_each_respite(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agent_rpc_client, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(rpc, "_COOLDOWN_S", 0.0)
 
     async def test(machine: Machine, link: AgentLink) -> None:
         machine.lose()
@@ -102,7 +102,7 @@ def test_a_lost_machine_is_tried_once_after_each_respite(monkeypatch: pytest.Mon
 
 
 def test_a_machine_with_slow_attempts_is_given_up_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(agent_rpc_client, "_RETRY_PERIOD_S", 0.0)
+    monkeypatch.setattr(rpc, "_RETRY_PERIOD_S", 0.0)
 
     async def test(machine: Machine, link: AgentLink) -> None:
         machine.lose()

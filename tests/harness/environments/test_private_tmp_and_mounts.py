@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.environments.user_namespace import has_other_users
+from splitbrain.harness.environments.local.users import has_other_users
+from splitbrain.harness.environments.location import NodeLocation
 from support.environment_setup import LocalGround, run_on_cluster
 from support.gossip import Gossip
 

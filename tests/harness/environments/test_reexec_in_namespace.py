@@ -14,20 +14,20 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
-from splitbrain.harness.environments.user_namespace import has_other_users
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.environments.local.users import has_other_users
 from support.waiting import eventually
 
 DEADLINE_S = 30.0
 NOBODY = 65534
 
-REASON = reexec_in_namespace.why_unavailable()
+REASON = namespaces.why_unavailable()
 pytestmark = pytest.mark.skipif(
-    REASON is not None or reexec_in_namespace.is_inside(), reason=str(REASON or "already inside one")
+    REASON is not None or namespaces.is_inside(), reason=str(REASON or "already inside one")
 )
 
 _OUTER = (
-    "import sys; from splitbrain.harness.environments.reexec_in_namespace import reexecute\n"
+    "import sys; from splitbrain.harness.environments.local.namespaces import reexecute\n"
     "sys.exit(reexecute(sys.argv[1:]))"
 )
 
@@ -62,18 +62,18 @@ def processes_with(token: str) -> list[str]:
     ("script", "code"), [("exit 0", 0), ("exit 7", 7), ("kill -KILL $$", 137), ("kill -INT $$", 130)]
 )
 def test_the_exit_code_is_that_of_the_command(script: str, code: int) -> None:
-    assert reexec_in_namespace.reexecute(["sh", "-c", script]) == code
+    assert namespaces.reexecute(["sh", "-c", script]) == code
 
 
 def test_a_process_knows_whether_it_is_inside() -> None:
-    ask = "from splitbrain.harness.environments.reexec_in_namespace import is_inside; exit(42 if is_inside() else 1)"
-    assert reexec_in_namespace.reexecute([sys.executable, "-c", ask]) == 42
-    assert not reexec_in_namespace.is_inside()
+    ask = "from splitbrain.harness.environments.local.namespaces import is_inside; exit(42 if is_inside() else 1)"
+    assert namespaces.reexecute([sys.executable, "-c", ask]) == 42
+    assert not namespaces.is_inside()
 
 
 def test_a_leaked_variable_is_not_mistaken_for_a_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SPLITBRAIN_NAMESPACE", "net:[1]")
-    assert not reexec_in_namespace.is_inside()
+    assert not namespaces.is_inside()
 
 
 def test_the_network_is_private_with_loopback_up() -> None:
@@ -82,7 +82,7 @@ def test_the_network_is_private_with_loopback_up() -> None:
         "import os, socket, sys; server = socket.create_server(('127.0.1.9', 7000));"
         "socket.create_connection(('127.0.1.9', 7000), 5); sys.exit(os.readlink('/proc/self/ns/net') == sys.argv[1])"
     )
-    assert reexec_in_namespace.reexecute([sys.executable, "-c", ask, here]) == 0
+    assert namespaces.reexecute([sys.executable, "-c", ask, here]) == 0
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -117,8 +117,8 @@ def test_killing_the_outer_process_kills_everything_inside() -> None:
 
 def test_nothing_outlives_the_command() -> None:
     token = uuid.uuid4().hex
-    assert reexec_in_namespace.reexecute(["sh", "-c", "setsid sleep 600 & exit 0", token]) == 0
-    assert reexec_in_namespace.reexecute(["sh", "-c", f"setsid sh -c 'sleep 600' {token} & exit 0"]) == 0
+    assert namespaces.reexecute(["sh", "-c", "setsid sleep 600 & exit 0", token]) == 0
+    assert namespaces.reexecute(["sh", "-c", f"setsid sh -c 'sleep 600' {token} & exit 0"]) == 0
     eventually("nothing is left", lambda: not processes_with(token), DEADLINE_S)
 
 
@@ -127,7 +127,7 @@ def readable_copy() -> Iterator[Path]:
     """Return a directory with a copy of the package that any user can read."""
     with tempfile.TemporaryDirectory(prefix="splitbrain-test-") as folder:
         Path(folder).chmod(0o755)
-        shutil.copytree(Path(reexec_in_namespace.__file__).parents[2], Path(folder, "splitbrain"))
+        shutil.copytree(Path(namespaces.__file__).parents[3], Path(folder, "splitbrain"))
         yield Path(folder)
 
 
@@ -151,10 +151,10 @@ def as_nobody(copy: Path, code: str, *prefix: str) -> subprocess.CompletedProces
 
 def test_it_works_without_root(readable_copy: Path) -> None:
     code = (
-        "import sys; from splitbrain.harness.environments import reexec_in_namespace\n"
-        "print(reexec_in_namespace.why_unavailable(), flush=True)\n"
+        "import sys; from splitbrain.harness.environments.local import namespaces\n"
+        "print(namespaces.why_unavailable(), flush=True)\n"
         "script = 'id -u; iptables -w -N OURS && iptables -w -S OURS; exit 5'\n"
-        "sys.exit(reexec_in_namespace.reexecute(['sh', '-c', script]))"
+        "sys.exit(namespaces.reexecute(['sh', '-c', script]))"
     )
     ran = as_nobody(readable_copy, code)
     assert (ran.returncode, ran.stdout.split()) == (5, ["None", "0", "-N", "OURS"]), ran.stderr
@@ -178,12 +178,12 @@ def test_a_user_with_subordinate_ids_can_switch_and_gets_the_files_back(readable
     mounts = f'mount --bind {tmp_path}/ids /etc/subuid && mount --bind {tmp_path}/ids /etc/subgid && exec "$@"'
     code = f"""
 import os, tempfile
-from splitbrain.harness.environments import reexec_in_namespace, user_namespace
+from splitbrain.harness.environments.local import namespaces, users
 with tempfile.TemporaryDirectory() as directory:
     os.chdir(directory)
-    reexec_in_namespace.reexecute(["sh", "-c", "mkdir -p file/below && {SWITCH_USER}"])
+    namespaces.reexecute(["sh", "-c", "mkdir -p file/below && {SWITCH_USER}"])
     print(os.stat("file").st_uid)
-    user_namespace.restore_ownership([directory])
+    users.restore_ownership([directory])
     print(os.stat("file").st_uid)
 """
     ran = as_nobody(readable_copy, code, "unshare", "--mount", "sh", "-c", mounts, "sh")
@@ -192,7 +192,7 @@ with tempfile.TemporaryDirectory() as directory:
 
 _NETWORKS = '''
 import socket, subprocess, sys, threading
-from splitbrain.harness.environments.node_network_namespaces import NodeNetworks
+from splitbrain.harness.environments.local.network import NodeNetworks
 
 made = []
 thread = threading.Thread(target=lambda: made.append(NodeNetworks(9)))
@@ -219,8 +219,8 @@ print(*(name for _, name in socket.if_nameindex()))
 
 def test_nodes_have_networks_and_addresses_of_their_own_without_root(readable_copy: Path) -> None:
     code = (
-        "import sys; from splitbrain.harness.environments import reexec_in_namespace\n"
-        f"sys.exit(reexec_in_namespace.reexecute([sys.executable, '-c', {_NETWORKS!r}]))"
+        "import sys; from splitbrain.harness.environments.local import namespaces\n"
+        f"sys.exit(namespaces.reexecute([sys.executable, '-c', {_NETWORKS!r}]))"
     )
     ran = as_nobody(readable_copy, code)
     assert ran.stdout.splitlines() == ["10.0.1.9 10.0.1.1 10.0.0.1", "lo"], ran.stderr

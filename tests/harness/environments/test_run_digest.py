@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.environments.run_digest import Digest
+from splitbrain.harness.environments.digest import Digest
 
 
 def run_of(store: Path, seed: int, hash_seed: int) -> dict:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.define_test import node_names
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.definition import node_names
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.test import Test
 
 

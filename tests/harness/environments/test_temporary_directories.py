@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.temporary_directories import ScratchDirectory, remove_abandoned
+from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 
 PREFIX = "splitbrain-test-"
 
@@ -23,7 +23,7 @@ def removed() -> list[str]:
 
 _OWNER = f"""
 import sys
-from splitbrain.harness.environments.temporary_directories import ScratchDirectory
+from splitbrain.harness.environments.temporary import ScratchDirectory
 scratch = ScratchDirectory({PREFIX!r})
 (scratch.path / "file").touch()
 print(scratch.path, flush=True)

@@ -8,10 +8,10 @@ import pytest
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.replay_artefact import build_artefact, read_artefact
+from splitbrain.harness.replay.artefact import build_artefact, read_artefact
 from splitbrain.harness.store import save
-from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.systems.builtin.raft import Raft
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 MS = 1_000_000

@@ -11,19 +11,19 @@ from typing import ClassVar
 import pytest
 
 from splitbrain.checkers.history import Event
+from splitbrain.harness.checks.liveness import is_down
 from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.faults.partition import Partition
-from splitbrain.harness.nemesis.history_operations import Begun, Continued, Ended, Skipped
-from splitbrain.harness.nemesis.resolved_fault_base import Injection
+from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped
+from splitbrain.harness.nemesis.injection import Injection
 from splitbrain.harness.nemesis.targets import NoTargetError, Trigger
-from splitbrain.harness.run.describe_liveness_failures import is_down
-from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
+from splitbrain.harness.systems.cluster import Cluster
 from support.synthetic_clusters import requested
 
 NODES = ("n1", "n2", "n3")

@@ -8,8 +8,8 @@ import pytest
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.define_test import node_names, with_schedule
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.definition import node_names, with_schedule
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator import AnyOf, Calls, Template, TimeLimit, clients, nemesis
 from splitbrain.harness.nemesis import FAULTS
@@ -20,12 +20,12 @@ from splitbrain.harness.nemesis.explicit_schedule import (
     main_phase_seconds,
     schedule_from_history,
 )
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.test import Test
-from splitbrain.harness.validate_test import validate_test
+from splitbrain.harness.validation import validate_test
 
 S = 1_000_000_000
 

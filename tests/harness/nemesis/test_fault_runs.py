@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.define_test import node_names
-from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.definition import node_names
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.test import Test
 from support.sweeps import sweep
 

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.nemesis.fault_impact_rows import fault_rows
-from splitbrain.harness.nemesis.history_operations import recorded_faults
-from splitbrain.harness.nemesis.nemesis_option import format_fault
+from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.nemesis.impact import fault_rows
+from splitbrain.harness.nemesis.option import format_fault
 
 S = 1_000_000_000
 BEGUN = {

@@ -6,16 +6,16 @@ import pytest
 
 from splitbrain import System
 from splitbrain.harness.campaign.create import validate_cells
-from splitbrain.harness.campaign.gate import list_required_faults
-from splitbrain.harness.define_test import define
+from splitbrain.harness.campaign.gate.decision import list_required_faults
+from splitbrain.harness.definition import define
 from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.nemesis_option import format_nemesis, parse_nemesis
-from splitbrain.harness.nemesis.select_faults import select_layers
+from splitbrain.harness.nemesis.option import format_nemesis, parse_nemesis
+from splitbrain.harness.nemesis.selection import select_layers
 from splitbrain.harness.options import OPTIONS, Options
-from splitbrain.harness.run.select_run_faults import select_run_faults
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.run.faults import select_run_faults
+from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
 
 DEFAULT = OPTIONS["nemesis"].default

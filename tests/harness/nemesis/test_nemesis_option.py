@@ -8,13 +8,13 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.local.environment import LocalEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.environments.ssh.environment import SshEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.nemesis_option import NemesisSpec, format_nemesis, parse_nemesis
-from splitbrain.harness.nemesis.select_faults import select_possible_faults
+from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, parse_nemesis
+from splitbrain.harness.nemesis.selection import select_possible_faults
 
 EVERYTHING = frozenset(Capability)
 IN_ALL = [name for name, fault in FAULTS.items() if fault.is_in_all]

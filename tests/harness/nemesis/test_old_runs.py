@@ -12,16 +12,16 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.formats import jsonl
-from splitbrain.checkers.formats.open_file import open_binary
+from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import NEMESIS
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
-from splitbrain.harness.nemesis.fault_impact_rows import fault_rows
-from splitbrain.harness.nemesis.history_operations import parse_outcome, recorded_faults
-from splitbrain.harness.run.judge import Results
-from splitbrain.harness.run.replay_artefact import read_artefact
+from splitbrain.harness.nemesis.history import parse_outcome, recorded_faults
+from splitbrain.harness.nemesis.impact import fault_rows
+from splitbrain.harness.replay.artefact import read_artefact
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS
-from splitbrain.harness.stored_runs.run_statistics import read_facts
+from splitbrain.harness.stored_runs.statistics import read_facts
 
 RUNS = sorted((Path(__file__).parent / "recorded_runs").iterdir())
 every_run = pytest.mark.parametrize("run", RUNS, ids=lambda run: run.name)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.parameter_units import Parameter, factor, rate_kbit, share, size_megabytes, time_ms
+from splitbrain.harness.nemesis.units import Parameter, factor, rate_kbit, share, size_megabytes, time_ms
 
 PARAMETERS = [parameter for fault in FAULTS.values() for parameter in fault.parameters.values()]
 

@@ -16,8 +16,8 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import AnyOf, Calls, Context, Stagger, Template, TimeLimit, clients, nemesis
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import FAULTS as BUILT_IN_FAULTS
-from splitbrain.harness.nemesis.faults.kill import Killed, KillFault
-from splitbrain.harness.nemesis.history_operations import Begun, Continued, Ended, Skipped
+from splitbrain.harness.nemesis.faults.process import Killed, KillFault
+from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.random_schedule import (
     MAX_ADAPTIVE_OVERTIME_S,
     MAX_EXTENSION_S,
@@ -28,7 +28,7 @@ from splitbrain.harness.nemesis.random_schedule import (
     final_generator,
     random_request,
 )
-from splitbrain.harness.nemesis.select_faults import RecurringFault
+from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.worker import Nemesis
 
 FAULTS = {name: fault for name, fault in BUILT_IN_FAULTS.items() if fault.is_in_all}

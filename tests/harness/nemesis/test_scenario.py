@@ -8,7 +8,7 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.scenario import Start, Stop, Wait, WaitForLog, parse_scenario
 from splitbrain.harness.scenario_file import format_scenario, load_scenario
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from support import ROOT
 
 

@@ -19,7 +19,7 @@ from splitbrain.harness.nemesis.targets import (
     choose_nodes,
 )
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
+from splitbrain.harness.systems.cluster import ClusterObservation
 from support.synthetic_clusters import FIVE, calm, names, random_views, seeds, status, with_nodes
 
 SIZES = {"one", "minority-third", "minority", "majority", "all"}

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.stored_runs.saved_run import read_results
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.stored_runs.run import read_results
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 if TYPE_CHECKING:

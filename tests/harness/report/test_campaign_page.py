@@ -9,16 +9,16 @@ import msgspec
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 
-from splitbrain.harness.campaign.audit_completeness import Audit
+from splitbrain.harness.campaign.audit import Audit
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
-from splitbrain.harness.campaign.gate import PlannedRuns
-from splitbrain.harness.campaign.load_plan import load_plan
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.report.campaign_page import render_campaign_page
-from splitbrain.harness.report.earlier_campaigns import CampaignHistory
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.campaign.gate.decision import PlannedRuns
+from splitbrain.harness.campaign.plan.load import load_plan
+from splitbrain.harness.report.campaign.earlier import CampaignHistory
+from splitbrain.harness.report.campaign.page import render_campaign_page
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.catalogue import CampaignCounts
+from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.stored_runs.sqlite_index import CampaignCounts
 from support.browser_page import Opened
 from support.campaigns import Rows
 

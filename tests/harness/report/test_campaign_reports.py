@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.campaign.compare import compare_campaigns
-from splitbrain.harness.campaign.gate import GateDecision, evaluate_gate
-from splitbrain.harness.campaign.known_failures import AcceptedFailure, Baseline, read_baseline
-from splitbrain.harness.campaign.plan_schema import Gate
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.report import campaign_reports, gate_and_comparison_markdown, github, junit
+from splitbrain.harness.campaign.gate.baseline import AcceptedFailure, Baseline, read_baseline
+from splitbrain.harness.campaign.gate.compare import compare_campaigns
+from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gate
+from splitbrain.harness.campaign.plan.schema import Gate
+from splitbrain.harness.report.campaign import files, github, junit, markdown
+from splitbrain.harness.signature import Signature
 from support.campaigns import BROKEN, BROKEN_TWICE, SEEN_BROKEN, SHORT, STALE, Rows, accepting, figures, summary
 
 NASTY = 'a | b <script> & "c" \x00\x1b[31m `d` *e*\nf \ud800'.encode("utf-8", "replace").decode() + "\x00\x1b"
@@ -104,7 +104,7 @@ def test_junit_is_well_formed_whatever_a_run_says(text):
 
 def test_the_gate_s_report_is_a_page_with_a_row_for_each_failure(rows):
     night = mixed(rows)
-    found = page(gate_and_comparison_markdown.render_gate_report("night", evaluate_gate(night, Gate())))
+    found = page(markdown.render_gate_report("night", evaluate_gate(night, Gate())))
     assert found.headings == ["night: gate not passed (invalid)", "Failures", "Checks"]
     assert str(STALE) in found.cells
     assert "recovery: a < b | c" in found.cells
@@ -112,7 +112,7 @@ def test_the_gate_s_report_is_a_page_with_a_row_for_each_failure(rows):
 
 @given(st.text().filter(lambda text: text.strip()))
 def test_whatever_a_failure_is_called_it_stays_in_its_cell(text):
-    table = page("\n".join(gate_and_comparison_markdown.render_table(["head", "other"], [[text, "end"]])))
+    table = page("\n".join(markdown.render_table(["head", "other"], [[text, "end"]])))
     assert len(table.cells) == 4
     assert table.cells[-1] == "end"
 
@@ -127,7 +127,7 @@ def test_the_morning_report_has_what_is_new_known_gone_slower_and_flaky(rows):
         rows("invalid", signature=lost, version="1.1"),
         rows(seed=90),
     ]
-    text = campaign_reports.render_campaign_report("night", tonight, last, [*last, *tonight])
+    text = files.render_campaign_report("night", tonight, last, [*last, *tonight])
     sections = dict(part.split("\n", 1) for part in text.split("\n## ")[1:])
     assert list(sections) == ["New failures", "Known failures", "Gone", "Slower", "Flaky"]
     assert str(lost) in sections["New failures"]
@@ -140,7 +140,7 @@ def test_the_morning_report_has_what_is_new_known_gone_slower_and_flaky(rows):
 
 def test_a_quiet_night_is_said_to_be_one(rows):
     night = rows.many(3)
-    assert "No new failure." in campaign_reports.render_campaign_report("night", night, [], night)
+    assert "No new failure." in files.render_campaign_report("night", night, [], night)
 
 
 @pytest.mark.slow
@@ -171,9 +171,7 @@ def test_who_was_tested_is_said_where_a_campaign_ends_and_where_it_is_shown(spli
 
 
 def test_two_campaigns_side_by_side(rows):
-    text = gate_and_comparison_markdown.render_comparison(
-        "a", "b", compare_campaigns(rows.many(2), [rows(), rows("invalid")])
-    )
+    text = markdown.render_comparison("a", "b", compare_campaigns(rows.many(2), [rows(), rows("invalid")]))
     assert page(text).cells[:6] == ["runs", "before", "after", "valid", "2", "1"]
     assert str(STALE) in page(text).cells
 
@@ -215,7 +213,7 @@ def test_a_summary_is_under_a_mebibyte_and_ends_with_a_whole_line(letter):
 
 def test_no_line_can_end_the_block_that_it_is_in():
     lines = ["```", "a ````` b", "<b>"]
-    assert gate_and_comparison_markdown.render_code_block(lines) == ["``````text", *lines, "``````"]
+    assert markdown.render_code_block(lines) == ["``````text", *lines, "``````"]
 
 
 # -- the command

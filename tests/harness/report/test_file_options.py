@@ -5,8 +5,8 @@ import json
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.commands.check import check_command
-from splitbrain.harness.commands.console.click_from_signature import build_command
+from splitbrain.harness.commands.check.command import check_command
+from splitbrain.harness.commands.console.parameters import build_command
 from splitbrain.harness.commands.report import report_command
 from support.tables import table
 

@@ -6,13 +6,13 @@ import json
 
 import pytest
 
-from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
-from splitbrain.harness.report.fault_evidence_text import Loss, describe_evidence, read_losses
-from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.report.run_details_text import render_run_details
-from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
-from splitbrain.harness.stored_runs.saved_run import read_results
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.report.evidence import Loss, describe_evidence, read_losses
+from splitbrain.harness.report.page.content import build_report
+from splitbrain.harness.report.stored_runs import render_run_details
+from splitbrain.harness.stored_runs.run import read_results
+from splitbrain.harness.stored_runs.verification import read_run_row
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 LOSS = {"bytes": 8292, "files": {"db": 100, "wal/0.wal": 8192}, "names": ["rename tmp -> state"]}

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Budget, Model, Operation, check, models
-from splitbrain.harness.report.regression_test_source import choose_history, render_recorded_test
+from splitbrain.harness.report.regression import choose_history, render_recorded_test
 
 ARTEFACT = SimpleNamespace(
     failure=None, version="1", seed=1, definition=SimpleNamespace(environment="local", name="x", seed=1)

@@ -6,8 +6,8 @@ from xml.etree import ElementTree
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.report.run_plot import save_image
+from splitbrain.harness.report.page.content import build_report
+from splitbrain.harness.report.plot import save_image
 
 # matplotlib only warns about a missing glyph, or about a text that leaves no room for the charts.
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")

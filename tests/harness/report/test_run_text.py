@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from splitbrain.harness.report.run_text import SCREEN_LINES, _omit_middle
+from splitbrain.harness.report.text import SCREEN_LINES, _omit_middle
 from splitbrain.raft_impl.node import Node
 
 SIM = ("run", "--env", "sim", "--rate", 100)

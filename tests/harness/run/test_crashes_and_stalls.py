@@ -4,12 +4,12 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.agent.measurement_types import ProcessExit
-from splitbrain.harness.nemesis.history_operations import Begun, Ended
-from splitbrain.harness.run.exit_monitor import Exit
-from splitbrain.harness.run.judge import judge
-from splitbrain.harness.run.verdict_inputs import RunObservations
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.checks.exits import Exit
+from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.nemesis.history import Begun, Ended
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
 from splitbrain.raft_impl.log import Log

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Event, System, Verdict
+from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.custom_checks import run_custom_checks
-from splitbrain.harness.systems.custom_check_base import Check, find_ignored_checks, list_checks
+from splitbrain.harness.systems.checks import Check, find_ignored_checks, list_checks
 from support.quirky_system import call_json, run_json, write_adapter
 
 

@@ -8,21 +8,21 @@ import time
 import pytest
 
 from splitbrain import Event, System, Verdict
-from splitbrain.harness.agent.node_process import decode_exit_status
-from splitbrain.harness.campaign.known_failures import SCHEMA, AcceptedFailure, Baseline, Scope
+from splitbrain.harness.agent.processes.tree import decode_exit_status
+from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
+from splitbrain.harness.checks.crashes import check_exits
+from splitbrain.harness.checks.exits import Exit, ExitPolicy
+from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.environments.base import OutputRange
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failure_signature import Signature, all_signatures
-from splitbrain.harness.run.exit_check import check_exits
-from splitbrain.harness.run.exit_monitor import Exit, ExitPolicy
-from splitbrain.harness.run.judge import judge
-from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
-from splitbrain.harness.run.replay_artefact import first_signature
-from splitbrain.harness.run.verdict_inputs import RunObservations
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
+from splitbrain.harness.replay.artefact import first_signature
+from splitbrain.harness.signature import Signature, all_signatures
+from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
-from splitbrain.harness.systems.raft import Raft
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.systems.builtin.raft import Raft
+from splitbrain.harness.testing.keywords import define_case
 from support.quirky_system import run_json, write_adapter
 
 ADAPTER = ExitPolicy.from_system(System())

@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from splitbrain import Budget, History, Operation, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.queue import TotalQueue

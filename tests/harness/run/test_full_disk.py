@@ -15,7 +15,7 @@ import pytest
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import Event
 from splitbrain.harness.cli import call
-from splitbrain.harness.environments.run_digest import Digest
+from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.history_file import HistoryFile
 

@@ -12,13 +12,13 @@ from msgspec import structs
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.result import Result, Verdict
-from splitbrain.harness.define_test import node_names
+from splitbrain.harness.checks.judge import count_operations, judge
+from splitbrain.harness.checks.liveness import unhealthy_violation
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.definition import node_names
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.nemesis.nemesis_option import NemesisSpec
-from splitbrain.harness.report.run_text import render, verdict_line
-from splitbrain.harness.run.describe_liveness_failures import unhealthy_violation
-from splitbrain.harness.run.judge import count_operations, judge
-from splitbrain.harness.run.verdict_inputs import RunObservations
+from splitbrain.harness.nemesis.option import NemesisSpec
+from splitbrain.harness.report.text import render, verdict_line
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.test import Test

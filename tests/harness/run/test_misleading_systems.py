@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from support import SUPPORT
 from support.sweeps import sweep
 
@@ -32,7 +32,7 @@ CASES = [
 @pytest.fixture
 def splitbrain(tmp_path):
     """Return a function that returns the JSON of a command on one node, behind a proxy that accepts no connection."""
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     with socket.socket() as proxy:
         proxy.bind(("127.0.0.1", 0))

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
-from splitbrain.harness.environments.asyncio_runtime import AsyncioRuntime
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import AnyOf, Calls, Limit, OnThreads, Template, clients
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
+from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.interpreter_loop import Driver
 from support.leftovers import processes_naming
 from support.waiting import async_eventually, eventually
 
@@ -188,9 +188,9 @@ class Fatal(System):
 @pytest.mark.slow
 @pytest.mark.parametrize("client", ["blocking", "async"])
 def test_after_sigkill_the_history_has_the_invocation_of_every_call_that_a_client_received(client, tmp_path):
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
-    if reexec_in_namespace.is_inside():
+    if namespaces.is_inside():
         pytest.skip("only a namespace of its own ends the node of a killed harness")
 
     def splitbrain(*words):

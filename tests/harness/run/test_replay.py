@@ -16,13 +16,13 @@ import pytest
 from click.exceptions import Abort, Exit
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.outcome import Check, DescribedViolation
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failure_signature import Signature
-from splitbrain.harness.run.check_outcome import Check, DescribedViolation
-from splitbrain.harness.run.first_replay_difference import first_difference
-from splitbrain.harness.run.replay_artefact import build_replay_test, is_exact_replay, read_artefact
-from splitbrain.harness.run.reproduction_rate import bisect_code, confidence_interval, tally_replays
+from splitbrain.harness.replay.artefact import build_replay_test, is_exact_replay, read_artefact
+from splitbrain.harness.replay.difference import first_difference
+from splitbrain.harness.replay.recurrence import bisect_code, confidence_interval, tally_replays
+from splitbrain.harness.signature import Signature
 from splitbrain.harness.test import Test
 from splitbrain.harness.version import VERSION
 

@@ -9,16 +9,16 @@ import pytest
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.agent.measurement_types import ProcessExit
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
-from splitbrain.harness.define_test import node_names
+from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.agent.network.shaping import Traffic
+from splitbrain.harness.definition import node_names
 from splitbrain.harness.environments.base import ConnectFailed
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.test import Test
 from support.sweeps import sweep
 

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.workloads import WORKLOADS
 from support.quirky_system import call_json, write_adapter

@@ -12,17 +12,17 @@ import msgspec
 import pytest
 
 from splitbrain import System
-from splitbrain.harness.campaign.expand_plan import expand_cells
-from splitbrain.harness.campaign.load_plan import load_plan
+from splitbrain.harness.campaign.plan.expand import expand_cells
+from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.build_and_run import settle_timeouts
-from splitbrain.harness.run.node_data_cleanup import remove_node_data
-from splitbrain.harness.run.replay_artefact import build_artefact, build_replay_test
-from splitbrain.harness.stored_runs.cell_and_job_types import parse_run_command
+from splitbrain.harness.replay.artefact import build_artefact, build_replay_test
+from splitbrain.harness.run.launch import settle_timeouts
+from splitbrain.harness.run.node_files import remove_node_data
+from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts, read_timeouts
 from splitbrain.harness.test import Test
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from support.quirky_system import call_json, run_json, write_adapter
 
 

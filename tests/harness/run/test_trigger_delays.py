@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from splitbrain.harness.run.failure_timeline import build_fault_entries
-from splitbrain.harness.stored_runs.saved_run import load_results
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.replay.timeline import build_fault_entries
+from splitbrain.harness.stored_runs.run import load_results
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 

@@ -18,17 +18,17 @@ from msgspec.structs import replace
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.run.failure_timeline import timeline
-from splitbrain.harness.run.replay_artefact import first_signature, read_artefact
-from splitbrain.harness.shrink import smaller_variants
+from splitbrain.harness.replay.artefact import first_signature, read_artefact
+from splitbrain.harness.replay.timeline import timeline
+from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.attempt import Target, try_candidate
-from splitbrain.harness.shrink.original_as_simulated_test import read_failure, to_original
+from splitbrain.harness.shrink.original import read_failure, to_original
+from splitbrain.harness.shrink.pool import WorkerPool
 from splitbrain.harness.shrink.search import SimulatorSearch
-from splitbrain.harness.shrink.worker_pool import WorkerPool
 from splitbrain.harness.store import save
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.validate_test import validate_test
+from splitbrain.harness.validation import validate_test
 from support import ROOT
 
 MS = 1_000_000
@@ -144,7 +144,7 @@ def test_random_tuning_is_kept_as_it_was_drawn(tmp_path):
 
 def test_a_fault_is_not_shown_to_be_needed_by_a_candidate_that_crashes(failed, monkeypatch):
     original = to_original(read_failure(failed.directory))
-    monkeypatch.setattr(smaller_variants, "without_each_fault", lambda test: [None])
+    monkeypatch.setattr(variants, "without_each_fault", lambda test: [None])
     with WorkerPool(1) as simulators:
         search = SimulatorSearch(original, simulators, 600, lambda search: None)
         search.best = try_candidate(original.target, original.test)
@@ -168,28 +168,26 @@ def test_faults_and_clients_follow_their_nodes_into_a_smaller_cluster():
         FaultWindow("kill", MS, None, {"target": "minority"}, {"nodes": ["n1", "n3"]}, lasting=True),
     ]
     test = define_case(seed=1, schedule=schedule, operations=[ScheduledOperation(0, 9, "read", 0)])
-    small = smaller_variants.restrict_to_nodes(test, ["n5", "n1", "n3"])
+    small = variants.restrict_to_nodes(test, ["n5", "n1", "n3"])
     assert [one.resolved for one in small.schedule] == [{"nodes": ["n1"], "drops": {"n1": ["n2"]}}, None]
     assert small.nodes[small.operations[0].client % 3] == "n1"
-    assert next(smaller_variants.fewer_faults(small)).nemesis == ()
+    assert next(variants.fewer_faults(small)).nemesis == ()
 
 
 def test_the_faults_that_close_a_run_still_do_so_when_it_is_cut(tmp_path):
     run = simulate(seed=1, nodes=3, nemesis="clock,restart", interval=1, time_limit=2, rate=10)
-    short = smaller_variants.with_faults(
-        smaller_variants.make_explicit(run.test, run.schedule, run.operations), run.schedule, 500 * MS
-    )
+    short = variants.with_faults(variants.make_explicit(run.test, run.schedule, run.operations), run.schedule, 500 * MS)
     again = run_case(validate_test(short), tmp_path)
-    closing = [(one.fault, one.asked) for one in again.schedule if smaller_variants.is_closing(one, 500 * MS)]
+    closing = [(one.fault, one.asked) for one in again.schedule if variants.is_closing(one, 500 * MS)]
     assert closing == [(one.fault, one.asked) for one in run.schedule[-2:]]
 
 
 def test_lasting_faults_keep_their_order():
     kill = FaultWindow("kill", 2 * MS, None, {"target": "leader"}, lasting=True)
     cut = FaultWindow("partition", MS, None, {"shape": "one"}, lasting=True)
-    test = smaller_variants.with_faults(define_case(seed=1), [cut, kill])
+    test = variants.with_faults(define_case(seed=1), [cut, kill])
     assert [window.fault for window in test.schedule] == ["partition", "kill"]
-    assert smaller_variants.with_faults(test, test.schedule) == test
+    assert variants.with_faults(test, test.schedule) == test
 
 
 def test_a_timeline_leads_up_to_the_violation(failed):

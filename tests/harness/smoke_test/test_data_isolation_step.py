@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import NodeLocation, System
-from splitbrain.harness.agent.measurement_types import PortUse
-from splitbrain.harness.smoke_test import node_steps
-from splitbrain.harness.smoke_test.step_exceptions import StepFailed
+from splitbrain.harness.agent.measurements import PortUse
+from splitbrain.harness.smoke_test import nodes as steps
+from splitbrain.harness.smoke_test.errors import StepFailed
 
 
 class Roles(System):
@@ -27,11 +27,11 @@ def check_node(name):
         name="local", find_outside_state=lambda: None, nodes=[name], observe=observe, location=lambda node: location
     )
     fixture = SimpleNamespace(environment=environment, system=Roles(), began_s=0)
-    return asyncio.run(node_steps.check_data_directory(fixture))
+    return asyncio.run(steps.check_data_directory(fixture))
 
 
 def test_a_directory_whose_name_begins_with_that_of_the_node_is_not_its_own(monkeypatch):
-    monkeypatch.setattr(node_steps, "_find_files_written_since", lambda began_s, paths: paths)
+    monkeypatch.setattr(steps, "_find_files_written_since", lambda began_s, paths: paths)
     assert "only to their own" in check_node("n10")
     with pytest.raises(StepFailed, match="n1 writes to /srv/run/n10/wal"):
         check_node("n1")

@@ -10,10 +10,10 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.environments.sim_programs import platform_support
+from splitbrain.harness.environments.sim.programs import support
 from support import SUPPORT
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(platform_support.why_unavailable()), reason="no simulator")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(support.why_unavailable()), reason="no simulator")]
 
 MISTAKES = [
     ("typo", "`read` raised AttributeError: 'Client' object has no attribute 'lnk' (faulty_adapter.py:"),

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from support import SUPPORT
 from support.sweeps import sweep
 
@@ -57,7 +57,7 @@ MISTAKES = [
 
 def attempt(*options: str) -> tuple[int, dict[str, dict[str, str]]]:
     """Return the exit code of a trial, and what each step found."""
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     command = ["try", str(ADAPTER), "--env", "local", "--nodes", "1", "--json", *options]
     done = subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=200)

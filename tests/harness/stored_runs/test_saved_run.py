@@ -8,8 +8,8 @@ import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.stored_runs.build_and_verify_row import read_run_row
-from splitbrain.harness.stored_runs.run_statistics import read_facts, side_of
+from splitbrain.harness.stored_runs.statistics import read_facts, side_of
+from splitbrain.harness.stored_runs.verification import read_run_row
 
 CHECKS = {"linearizable": {"verdict": "valid", "reason": "it is", "detail": ""}}
 CUT_OFF = {"nodes": ["n1", "n2", "n3"], "drops": {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}}

@@ -12,9 +12,9 @@ import msgspec
 import pytest
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.stored_runs import sqlite_index as catalogue
-from splitbrain.harness.stored_runs.cell_and_job_types import Cell
-from splitbrain.harness.stored_runs.sqlite_index import Filter, open_catalogue
+from splitbrain.harness.stored_runs import catalogue as catalogue
+from splitbrain.harness.stored_runs.catalogue import Filter, open_catalogue
+from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import CELL, STALE, save_rows
 
 RUN = ("run", "--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1")

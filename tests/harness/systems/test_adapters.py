@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign.find_campaign import list_campaigns
+from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.cli import call
-from splitbrain.harness.define_test import define, with_schedule
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.definition import define, with_schedule
+from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.systems import SYSTEMS
@@ -133,7 +133,7 @@ def test_the_guide_shows_the_example():
 @pytest.fixture(scope="module")
 def stale_run(tmp_path_factory):
     """A run of the example whose clients read from replicas."""
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     directory = tmp_path_factory.mktemp("stale") / "run"
     options = ["--nodes", "3", "--nemesis", "partition", "--interval", "1", "--time-limit", "4", "--seed", "3"]
@@ -153,7 +153,7 @@ def test_stale_reads_of_the_example_are_found(stale_run):
 @pytest.mark.slow
 @pytest.mark.parametrize(("log", "verdict"), [("everything", "valid"), ("jobs", "invalid")])
 def test_jobs_of_the_example_are_delivered_again_if_deliveries_are_not_logged(tmp_path, log, verdict):
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     options = ["--nodes", "1", "--nemesis", "kill", "--interval", "1", "--time-limit", "5", "--tuning", f"log={log}"]
     example = ROOT / "examples" / "job_queue" / "job_queue.py"
@@ -247,9 +247,7 @@ def test_a_run_of_the_example_becomes_a_regression_test(stale_run, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(
-    reexec_in_namespace.why_unavailable() is not None, reason=str(reexec_in_namespace.why_unavailable())
-)
+@pytest.mark.skipif(namespaces.why_unavailable() is not None, reason=str(namespaces.why_unavailable()))
 @pytest.mark.parametrize(
     ("command", "code", "words"),
     [

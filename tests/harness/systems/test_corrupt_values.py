@@ -11,9 +11,9 @@ import pytest
 from msgspec import json
 
 from splitbrain import Definite, Indefinite, Mismatch, NodeLocation, Versioned
-from splitbrain.harness.systems import cas_objects, etcd, postgresql, transaction_client_helpers
-from splitbrain.harness.systems.transaction_client_helpers import decode_stored
-from splitbrain.harness.systems.zookeeper import ZooKeeperClient
+from splitbrain.harness.systems.builtin import cas_objects, etcd, postgresql, values
+from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.builtin.zookeeper import ZooKeeperClient
 
 NODE = NodeLocation("n1", "127.0.0.1", 1, "data")
 CORRUPT = ["\0\0", "ab", True]
@@ -22,7 +22,7 @@ UPDATES = [("add", 1, 2), ("enqueue", 1, 2), ("increase", 1, 2), ("acquire", 1, 
 UPDATES += [("generate",), ("transfer", "a", "b", 1)]
 
 
-@pytest.mark.parametrize("decode", [decode_stored, transaction_client_helpers.decode_value])
+@pytest.mark.parametrize("decode", [decode_stored, values.decode_value])
 def test_bytes_that_are_not_json_are_read_as_text(decode):
     assert [decode(raw) for raw in (None, b"0", b'"a"', b"[1]")] == [None, 0, "a", [1]]
     assert [decode(raw) for raw in (b"", b"\0\0", b",1,\0", b'"\xff"')] == ["", "\0\0", ",1,\0", '"\ufffd"']
@@ -102,4 +102,4 @@ def test_an_append_on_raft_fails_definitely_only_before_it_is_committed(replies,
         return next(remaining)
 
     with pytest.raises(outcome, match="corrupt"):
-        asyncio.run(transaction_client_helpers.transact_with_cas(transaction, [("append", 1, 2)]))
+        asyncio.run(values.transact_with_cas(transaction, [("append", 1, 2)]))

@@ -11,8 +11,8 @@ from contextlib import closing, contextmanager
 import pytest
 
 from splitbrain import Definite, Mismatch, NodeLocation
-from splitbrain.harness.systems.nats import Nats, NatsClient
-from splitbrain.harness.systems.redis import RedisClient, RedisConnection
+from splitbrain.harness.systems.builtin.nats import Nats, NatsClient
+from splitbrain.harness.systems.builtin.redis import RedisClient, RedisConnection
 from support.waiting import eventually
 
 

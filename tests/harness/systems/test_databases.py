@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from support.sweeps import sweep
 
 DATABASES = {
@@ -39,7 +39,7 @@ WEAK = [
 
 def start(system, env, directory, *options):
     """Return the completed process of a run of three nodes."""
-    reason = reexec_in_namespace.why_unavailable() if env == "local" else None
+    reason = namespaces.why_unavailable() if env == "local" else None
     if env == "local" and not Path(DATABASES[system]).exists():
         reason = f"{DATABASES[system]} is not installed"
     if reason is not None:

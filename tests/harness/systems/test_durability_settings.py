@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.systems.etcd import Etcd
-from splitbrain.harness.systems.postgresql import PostgreSQL
-from splitbrain.harness.systems.redis import Redis
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.systems.builtin.etcd import Etcd
+from splitbrain.harness.systems.builtin.postgresql import PostgreSQL
+from splitbrain.harness.systems.builtin.redis import Redis
 
 NODE = NodeLocation("n1", "127.0.0.1", 7000, "/node")
 UNSAFE = [(Redis, "appendfsync everysec"), (PostgreSQL, "synchronous_commit=off"), (Etcd, "--unsafe-no-fsync")]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "lease_lock"
 SERVER = runpy.run_path(str(EXAMPLE / "server.py"))
@@ -44,7 +44,7 @@ def test_an_expired_lease_is_followed_by_one_with_a_greater_token():
 
 @pytest.mark.slow
 def test_a_step_of_the_wall_clock_yields_a_stale_token(tmp_path):
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     faults = ["--clock", "libfaketime", "--nemesis", "clock:step=3600s", "--interval", "1", "--time-limit", "2"]
     command = ["run", "--env", "local", "--nodes", "1", "--system", str(EXAMPLE / "lease_lock.py"), *faults]

@@ -8,8 +8,8 @@ import subprocess
 
 import pytest
 
-from splitbrain.harness.environments.node_location import NodeLocation
-from splitbrain.harness.systems.postgresql import PostgreSQL
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.systems.builtin.postgresql import PostgreSQL
 
 
 def run_start_script(tmp_path):

@@ -15,9 +15,9 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.generator.interpreter import Completion
-from splitbrain.harness.run.interpreter_loop import Worker
+from splitbrain.harness.run.driver import Worker
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.systems.client import Definite
-from splitbrain.harness.systems.raft import Raft
 from splitbrain.harness.workloads import WORKLOADS
 
 TIMEOUT_S = 1.0

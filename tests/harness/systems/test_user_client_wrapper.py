@@ -13,11 +13,11 @@ from contextlib import suppress
 
 import pytest
 
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.client_threads_and_loops import ClientLoops, in_client_thread
-from splitbrain.harness.systems.user_client_wrapper import UserClient
+from splitbrain.harness.systems.threads import ClientLoops, in_client_thread
+from splitbrain.harness.systems.wrapper import UserClient
 from support.waiting import eventually
 
 LONG_S = 60.0
@@ -583,7 +583,7 @@ class Client:
 @pytest.fixture
 def stubborn(tmp_path):
     """A system whose clients do not end, in a file."""
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     (tmp_path / "stubborn.py").write_text(STUBBORN)
     return tmp_path / "stubborn.py"

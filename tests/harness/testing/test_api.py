@@ -11,7 +11,7 @@ from support import ROOT
 
 PAGE = (ROOT / "docs" / "api.md").read_text()
 DOCUMENTS = [ROOT / "README.md", *(path for path in (ROOT / "docs").glob("*.md") if path.name != "raft.md")]
-TEXTS = [*DOCUMENTS, ROOT / "harness" / "report" / "regression_test_source.py"]
+TEXTS = [*DOCUMENTS, ROOT / "harness" / "report" / "regression.py"]
 IMPORT = re.compile(r"^\s*(?:from (splitbrain[\w.]*) import (.+)|import (splitbrain[\w.]*))$", re.MULTILINE)
 ALLOWED = {"splitbrain.raft_impl.client"}
 """The client of the Raft service, which is documented with that service."""
@@ -29,7 +29,7 @@ def test_the_example_runs():
 
 
 @pytest.mark.parametrize(
-    "path", [*DOCUMENTS, ROOT / "harness" / "report" / "regression_test_source.py"], ids=lambda path: path.name
+    "path", [*DOCUMENTS, ROOT / "harness" / "report" / "regression.py"], ids=lambda path: path.name
 )
 def test_documents_and_generated_tests_import_public_names_only(path):
     text = path.read_text()

@@ -14,7 +14,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import find_schedule_problems
 from splitbrain.harness.testing.assertions import assert_linearizable
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import simulate
 from splitbrain.harness.testing.strategies import histories, linearizable_histories, schedules
 

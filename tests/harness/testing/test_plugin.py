@@ -102,7 +102,7 @@ def test_one_item_a_seed_passes_and_a_mark_of_a_module_holds_unless_a_test_says_
 
 SESSION = """
 import os, subprocess, sys
-child = [sys.executable, "-P", "-m", "splitbrain.harness.testing.subprocess_entry_point", str(os.getpid())]
+child = [sys.executable, "-P", "-m", "splitbrain.harness.testing.child", str(os.getpid())]
 subprocess.Popen([*child, "run", "--env", "sim", "--time-limit", "100000", "--store", sys.argv[1]])
 sys.stdin.read()
 os._exit(1)

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Budget, Event, History, System
-from splitbrain.harness.environments import reexec_in_namespace
+from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.client import Indefinite
 from splitbrain.harness.workloads import is_served
@@ -19,9 +19,7 @@ from support import ROOT
 
 SQLITE = ROOT / "examples/transactions/sqlite.py"
 SIM = "--env sim --nodes 3 --nemesis partition:leader-in-minority --interval 2 --time-limit 6 --rate 60"
-local = pytest.mark.skipif(
-    reexec_in_namespace.why_unavailable() is not None, reason="no private network namespace here"
-)
+local = pytest.mark.skipif(namespaces.why_unavailable() is not None, reason="no private network namespace here")
 
 
 def splitbrain(line, *codes):

@@ -1,7 +1,7 @@
 """The built-in Raft as an ordinary Python program, on asyncio and real files, without its own support for faults."""
 
 from splitbrain import System
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 
 
 class RaftAsProgram(Raft):

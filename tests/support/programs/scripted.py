@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 from splitbrain import System
-from splitbrain.harness.environments.sim_programs.environment import ProgramEnvironment
+from splitbrain.harness.environments.sim.programs.environment import ProgramEnvironment
 
 
 class Scripted(System):

@@ -7,7 +7,7 @@ vectors in a pool (see `vector_set`).
 A lookup table follows the last program: its size, its keys in ascending order, and their values.
 """
 
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import Word, Words
 from splitbrain.checkers.linearizability.search.kernels.vector_set import DRAFT, LENGTH, intern_draft
 

@@ -11,7 +11,7 @@ wrong verdict, since the Wing-Gong search confirms every counterexample.
 
 from dataclasses import dataclass
 
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import Object, Word, Words
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, execute_program
 from splitbrain.checkers.linearizability.search.kernels.transitions import IRRELEVANT, OBSERVER

@@ -19,21 +19,17 @@ them. These rules keep the frontier small:
 - At a return, only operations with the same footprint are linearized. All others commute with the returning operation
   and can wait.
 
-A pass with a `width` is a beam search that keeps only the most promising configurations (see `dominance_and_beam`). A
+A pass with a `width` is a beam search that keeps only the most promising configurations (see `pruning`). A
 survivor is still a linearization, but an empty frontier proves nothing.
 """
 
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import ONE, Bool, Word
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE
-from splitbrain.checkers.linearizability.search.kernels.dominance_and_beam import (
-    add_to_bucket,
-    is_dominated,
-    trim_to_beam_width,
-)
-from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import SLOT_BITS, Search
-from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE
+from splitbrain.checkers.linearizability.search.kernels.layout import SLOT_BITS, Search
+from splitbrain.checkers.linearizability.search.kernels.pruning import add_to_bucket, is_dominated, trim_to_beam_width
 from splitbrain.checkers.linearizability.search.kernels.transitions import OBSERVER, OVERWRITE, next_state
+from splitbrain.checkers.linearizability.search.kernels.trie import UNSEEN_NODE
 
 COMPLETES = -1  # the crash class of an operation that is not indeterminate
 ALL_SLOTS = (1 << SLOT_BITS) - 1
@@ -41,7 +37,7 @@ SLOTS_PER_STEP = 1024  # an event scans all slots, and counts as one step per th
 MAX_EXPANDED_PER_WIDTH = 64  # a beam pass stops expanding after this many configurations at one return
 MAX_SURVIVORS_PER_WIDTH = 4  # or once it has this many survivors
 
-# Why a pass stopped. Only `frontier_per_key` returns the last of these.
+# Why a pass stopped. Only `keys` returns the last of these.
 FINISHED, NO_SURVIVOR, NEEDS_TRANSITION, NEEDS_CAPACITY, PAUSED, NEEDS_TRIE_NODES = range(6)
 
 

@@ -4,12 +4,12 @@ The table is a hash table with open addressing in one array (key, value, key, va
 """
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import Word, Words
 from splitbrain.checkers.linearizability.search.kernels.bytecode import ILLEGAL_STATE, UNKNOWN_STATE, execute_program
-from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import Search
-from splitbrain.checkers.linearizability.search.kernels.string_trie import UNSEEN_NODE, follow_string
+from splitbrain.checkers.linearizability.search.kernels.layout import Search
+from splitbrain.checkers.linearizability.search.kernels.trie import UNSEEN_NODE, follow_string
 from splitbrain.checkers.linearizability.search.kernels.vector_set import mix_bits
 
 EMPTY, STATE_BITS = -1, 31

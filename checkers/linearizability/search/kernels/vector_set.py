@@ -5,7 +5,7 @@ its first word, which is preceded by the next vector in its bucket and by its le
 written at `pool[DRAFT]`, and stays there unless an equal vector exists.
 """
 
-from splitbrain.checkers.kernels import cython_shims as cython
+from splitbrain.checkers.kernels import shims as cython
 from splitbrain.checkers.kernels.c_types import Bool, Word, Words
 
 DRAFT, BUCKETS, BUCKET_MASK, MAX_LENGTH = range(4)  # the header

@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.checkers import Budget, Operation, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.counterexample.collapse_counter_adds import summarize_additions
+from splitbrain.checkers.linearizability.counterexample.counters import summarize_additions
 from splitbrain.checkers.linearizability.counterexample.minimize import Subhistory
-from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
+from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
 from support.check_command import history, run
 from support.checker_oracle import is_linearizable, object_history, versioned_history
 from support.fuzz import checked_wrongly
@@ -61,7 +61,7 @@ def test_the_window_of_a_counter_is_short(case: str) -> None:
 
 @pytest.mark.slow
 def test_summing_up_makes_no_contradiction(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.checkers.linearizability.counterexample.collapse_counter_adds.MAX_UNSUMMARIZED", 0)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.counterexample.counters.MAX_UNSUMMARIZED", 0)
     model, found = models.counter(), set()
     for seed in range(400):
         operations = [one for one in object_history(Random(seed), "counter", 7) if model.is_relevant(one)]

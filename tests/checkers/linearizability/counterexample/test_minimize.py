@@ -9,10 +9,10 @@ from random import Random
 import pytest
 
 from splitbrain.checkers import ILLEGAL, Event, History, Model, Operation, Verdict, Violation, check, formats
-from splitbrain.checkers.history.hashable_values import exact_key
-from splitbrain.checkers.history.operation_phrases import describe_operation
+from splitbrain.checkers.history.phrases import describe_operation
+from splitbrain.checkers.history.values import exact_key
+from splitbrain.checkers.linearizability.blind_writes import cut_at, find_cut_points
 from splitbrain.checkers.linearizability.counterexample.minimize import group_by_value
-from splitbrain.checkers.linearizability.trim_before_blind_write import cut_at, find_cut_points
 from support.checker_oracle import is_linearizable
 from support.fuzz import made
 

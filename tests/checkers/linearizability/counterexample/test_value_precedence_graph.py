@@ -7,13 +7,13 @@ from xml.etree import ElementTree
 import pytest
 
 from splitbrain.checkers import History, Model, Operation, Verdict, check, models
-from splitbrain.checkers.linearizability.counterexample.value_precedence_graph import (
+from splitbrain.checkers.linearizability.counterexample.precedence import (
     Edge,
     add_writers,
     build_value_graph,
     find_shortest_cycle,
 )
-from splitbrain.checkers.svg.violation_image import render_svg
+from splitbrain.checkers.svg.image import render_svg
 from support.checker_oracle import register_history
 
 

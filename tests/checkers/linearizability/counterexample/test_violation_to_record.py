@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import ILLEGAL, History, Model, Operation, check
-from splitbrain.checkers.linearizability.counterexample.violation_to_record import MAX_VALUE_BYTES, serialize_violation
+from splitbrain.checkers.linearizability.counterexample.record import MAX_VALUE_BYTES, serialize_violation
 from splitbrain.checkers.violation import Counterexample
 
 

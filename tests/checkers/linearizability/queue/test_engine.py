@@ -9,10 +9,10 @@ import pytest
 
 from splitbrain.checkers import Budget, Event, History, ModelError, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
+from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.queue import engine
 from splitbrain.checkers.linearizability.queue.engine import encode_operations
-from splitbrain.checkers.linearizability.witness_replay import is_valid_columnar_witness, replay
+from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness, replay
 from support.checker_oracle import is_linearizable
 from support.fuzz_queues import MODELS, PURE, a_queue, made, outcomes, simulated, swapped
 from support.reference_services import plain, service_history

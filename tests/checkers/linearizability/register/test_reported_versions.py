@@ -7,7 +7,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers import History, Operation, Verdict, check, models, unfinished
-from splitbrain.checkers.linearizability.register.reported_versions import find_conflict
+from splitbrain.checkers.linearizability.register.versions import find_conflict
 from support.checker_oracle import is_linearizable, versioned_history
 from support.sweeps import sweep
 

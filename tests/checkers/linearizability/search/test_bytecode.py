@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.linearizability.engine_result import Answer
-from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
-from splitbrain.checkers.linearizability.search.kernels.frontier_state_layout import SLOT_BITS
+from splitbrain.checkers.linearizability.decision import Answer
+from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
+from splitbrain.checkers.linearizability.search.driver import FrontierSearch
+from splitbrain.checkers.linearizability.search.kernels.layout import SLOT_BITS
 from splitbrain.checkers.linearizability.search.kernels.vector_set import FIRST
-from splitbrain.checkers.linearizability.search.resumable_dfs import DepthFirstSearch
-from splitbrain.checkers.linearizability.search.vector_state_bytecode import VectorStates
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.linearizability.search.vectors import VectorStates
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import (
     NAMES,
     is_linearizable,
@@ -60,9 +60,9 @@ def history_of(name, random):
 @pytest.mark.usefixtures("both_kernels")
 def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name, monkeypatch):
     monkeypatch.setattr(
-        "splitbrain.checkers.linearizability.search.vector_state_bytecode.MIN_WORDS", 32
+        "splitbrain.checkers.linearizability.search.vectors.MIN_WORDS", 32
     )  # so that pools have to grow
-    monkeypatch.setattr("splitbrain.checkers.linearizability.search.vector_state_bytecode.COPY_CHUNK_WORDS", 5)
+    monkeypatch.setattr("splitbrain.checkers.linearizability.search.vectors.COPY_CHUNK_WORDS", 5)
     for seed in range(200):
         history, model = history_of(name, Random(seed)), models.get(name, INITIAL[name] if seed % 2 else None)
         relevant = [one for one in history if model.is_relevant(one)]

@@ -8,8 +8,8 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Model, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
+from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
-from splitbrain.checkers.linearizability.engine_result import Answer
 
 
 def splits(numbers: list[int], bins: list[int]) -> bool:

@@ -6,13 +6,13 @@ import pytest
 
 from splitbrain.checkers import Budget, History, Operation, Verdict, check, models
 from splitbrain.checkers.budget import Meter
-from splitbrain.checkers.history.columnar.string_buffer import BEGIN, END, ROW, StringTable, encode
-from splitbrain.checkers.history.hashable_values import UNSEEN
-from splitbrain.checkers.linearizability.engine_result import Answer, Decision
-from splitbrain.checkers.linearizability.key_decisions import KeyDecisions
-from splitbrain.checkers.linearizability.search.frontier_and_dfs_driver import FrontierSearch
-from splitbrain.checkers.linearizability.search.state_strings import INITIAL_NODES, StringStates
-from splitbrain.checkers.linearizability.witness_replay import replay
+from splitbrain.checkers.history.columnar.strings import BEGIN, END, ROW, StringTable, encode
+from splitbrain.checkers.history.values import UNSEEN
+from splitbrain.checkers.linearizability.batch import KeyDecisions
+from splitbrain.checkers.linearizability.decision import Answer, Decision
+from splitbrain.checkers.linearizability.search.driver import FrontierSearch
+from splitbrain.checkers.linearizability.search.strings import INITIAL_NODES, StringStates
+from splitbrain.checkers.linearizability.witness import replay
 from support.checker_oracle import by_subsets, keyed_text_history
 from support.sweeps import sweep
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.clock_layer.stub_installer import STUB_ADDRESS
+from splitbrain.harness.agent.clock_layer.installer import STUB_ADDRESS
 from support.launcher_daemon import TIMEOUT_S
 from support.waiting import eventually
 

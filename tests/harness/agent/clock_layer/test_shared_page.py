@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.clock_layer.shared_page import MONOTONIC, REALTIME, SharedPage
-from splitbrain.harness.agent.clock_layer.skew_arithmetic import NS_PER_S
+from splitbrain.harness.agent.clock_layer.page import MONOTONIC, REALTIME, SharedPage
+from splitbrain.harness.agent.clock_layer.skew import NS_PER_S
 
 pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="the clock layer needs x86-64")
 NS_PER_MS = 10**6

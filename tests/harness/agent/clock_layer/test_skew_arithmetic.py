@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.clock_layer.skew_arithmetic import DRIFT_UNIT, Skew
+from splitbrain.harness.agent.clock_layer.skew import DRIFT_UNIT, Skew
 
 quickly = settings(max_examples=100, derandomize=True, database=None)
 drifts = st.integers(DRIFT_UNIT // 10, 10 * DRIFT_UNIT).map(lambda rate: rate - DRIFT_UNIT)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.clock_layer.stub_installer import STUB_ADDRESS
+from splitbrain.harness.agent.clock_layer.installer import STUB_ADDRESS
 from support.launcher_daemon import TIMEOUT_S, launcher_daemon
 
 EXIT_STATUS = 7

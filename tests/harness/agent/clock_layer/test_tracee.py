@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from splitbrain.harness.agent.procfs import read_process_state
+from splitbrain.harness.agent.processes.procfs import read_process_state
 from support.launcher_daemon import TIMEOUT_S
 from support.waiting import eventually
 

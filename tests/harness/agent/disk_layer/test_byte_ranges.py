@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.disk_layer.volatile_file import ByteRanges
+from splitbrain.harness.agent.disk_layer.file import ByteRanges
 
 RANGES = st.tuples(st.integers(0, 12), st.integers(1, 6)).map(lambda pair: (pair[0], sum(pair)))
 

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from splitbrain.harness.agent.disk_layer.daemon import corrupt, repair
-from splitbrain.harness.agent.disk_layer.volatile_file import PAGE_SIZE
+from splitbrain.harness.agent.disk_layer.file import PAGE_SIZE
 from support.disk_layer import ModelDisk, read_all
 
 GOOD = b"\0\0x\0"

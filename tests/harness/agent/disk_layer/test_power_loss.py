@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from splitbrain.harness.agent.disk_layer.file import PAGE_SIZE, File
 from splitbrain.harness.agent.disk_layer.inodes import Directory
 from splitbrain.harness.agent.disk_layer.power_loss import MAX_REPORTED
-from splitbrain.harness.agent.disk_layer.volatile_file import PAGE_SIZE, File
 from support.disk_layer import DIRECTORY, FILE, ModelDisk, read_all
 
 NAMES = (b"a", b"b", b"c")

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.agent import mount_namespaces
+from splitbrain.harness.agent import mounts
 from splitbrain.harness.agent.launcher.probe import find_obstacle
 from support.launcher_daemon import TIMEOUT_S, launcher_daemon
 
@@ -49,4 +49,4 @@ def test_a_directory_from_which_nothing_may_run_is_an_obstacle(tmp_path):
     try:
         assert f"{tmp_path} is mounted with noexec" in find_obstacle(False, tmp_path)
     finally:
-        mount_namespaces.unmount(tmp_path)
+        mounts.unmount(tmp_path)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent import layer_daemon_rpc, mount_namespaces
+from splitbrain.harness.agent import layer_rpc, mounts
 from support.launcher_daemon import TIMEOUT_S, launcher_daemon
 from support.waiting import eventually
 
@@ -19,13 +19,13 @@ from support.waiting import eventually
 @pytest.mark.parametrize("command", [("sync",), ("sync", "--file-system", "/")], ids=["sync", "syncfs"])
 def test_a_sync_returns_only_after_the_disk_layer_has_answered(tmp_path, command):
     with (
-        layer_daemon_rpc.listen(tmp_path / "disk.sock") as disk,
+        layer_rpc.listen(tmp_path / "disk.sock") as disk,
         launcher_daemon(tmp_path, "--disk-socket", tmp_path / "disk.sock") as daemon,
         daemon.start(*command) as program,
     ):
         disk.settimeout(TIMEOUT_S)
         seen = []
-        layer_daemon_rpc.answer(disk, {"sync_all": lambda: seen.append((daemon.output("echo"), program.poll()))})
+        layer_rpc.answer(disk, {"sync_all": lambda: seen.append((daemon.output("echo"), program.poll()))})
         assert seen == [("\n", None)]  # another launch went ahead, while this one still waited
         assert program.wait(TIMEOUT_S) == 0
         assert daemon.call("problems") == []
@@ -35,7 +35,7 @@ def test_a_sync_that_a_signal_interrupts_before_the_daemon_has_it_still_takes_ef
     script = "import ctypes, signal; signal.signal(signal.SIGUSR1, lambda *_: 0); print(flush=True); input()\n"
     script += "print(ctypes.CDLL(None).syncfs(0), flush=True); input()"
     with (
-        layer_daemon_rpc.listen(tmp_path / "disk.sock") as disk,
+        layer_rpc.listen(tmp_path / "disk.sock") as disk,
         launcher_daemon(tmp_path, "--disk-socket", tmp_path / "disk.sock") as daemon,
         daemon.start(sys.executable, "-I", "-S", "-c", script) as program,
     ):
@@ -50,7 +50,7 @@ def test_a_sync_that_a_signal_interrupts_before_the_daemon_has_it_still_takes_ef
         daemon.process.send_signal(signal.SIGCONT)
         disk.settimeout(TIMEOUT_S)
         syncs = []
-        layer_daemon_rpc.answer(disk, {"sync_all": lambda: syncs.append(1)})
+        layer_rpc.answer(disk, {"sync_all": lambda: syncs.append(1)})
         assert syncs == [1]
 
 
@@ -100,7 +100,7 @@ def test_a_second_filter_is_refused_and_reported(tmp_path):
 
 
 def test_a_failure_in_any_thread_ends_the_daemon_with_a_traceback(tmp_path):
-    program = "from splitbrain.harness.agent.launcher import __main__, seccomp_daemon as daemon\n"
+    program = "from splitbrain.harness.agent.launcher import __main__, daemon\n"
     program += "daemon.Daemon._accept_launches = lambda *_: 1 / 0\n__main__.main()"
     result = subprocess.run([sys.executable, "-c", program, tmp_path], capture_output=True, timeout=TIMEOUT_S)
     assert (result.returncode, result.stderr.splitlines()[-1]) == (1, b"ZeroDivisionError: division by zero")
@@ -119,7 +119,7 @@ def test_a_mount_is_shared_with_the_namespace_of_the_launcher(tmp_path):
         "-",
     )
     with launcher_daemon(tmp_path, "--share-mount", data, prefix=mount_privately) as daemon:
-        assert daemon.output("ls", data, preexec_fn=mount_namespaces.create_private_namespace) == "file\n"
+        assert daemon.output("ls", data, preexec_fn=mounts.create_private_namespace) == "file\n"
         assert list(data.iterdir()) == []
 
 

@@ -7,15 +7,8 @@ import struct
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.launcher import seccomp_notifications
-from splitbrain.harness.agent.launcher.seccomp_notifications import (
-    INSTRUCTION,
-    Abi,
-    Action,
-    Rule,
-    SystemCall,
-    compile_filter,
-)
+from splitbrain.harness.agent.launcher import seccomp
+from splitbrain.harness.agent.launcher.seccomp import INSTRUCTION, Abi, Action, Rule, SystemCall, compile_filter
 
 LOAD, AND, JUMP_IF_EQUAL, RETURN = 0x20, 0x54, 0x15, 0x06
 REGION, REGION_SIZE = 0x5_0000_1000, 0x1000
@@ -25,11 +18,11 @@ arguments = st.tuples(*[st.sampled_from([0, 1, 3, 2**32, 2**64 - 1])] * 6)
 addresses = st.sampled_from([REGION - 1, REGION, REGION + REGION_SIZE - 1, REGION + REGION_SIZE, REGION + 2**32])
 CONDITIONS = [
     ((), lambda address, arguments: True),
-    (seccomp_notifications.argument_equals(0, -1), lambda address, arguments: arguments[0] == 2**64 - 1),
-    (seccomp_notifications.argument_equals(1, 1, mask=1), lambda address, arguments: arguments[1] % 2 == 1),
-    (seccomp_notifications.argument_is_null(5), lambda address, arguments: arguments[5] == 0),
+    (seccomp.argument_equals(0, -1), lambda address, arguments: arguments[0] == 2**64 - 1),
+    (seccomp.argument_equals(1, 1, mask=1), lambda address, arguments: arguments[1] % 2 == 1),
+    (seccomp.argument_is_null(5), lambda address, arguments: arguments[5] == 0),
     (
-        seccomp_notifications.called_from(REGION, REGION_SIZE),
+        seccomp.called_from(REGION, REGION_SIZE),
         lambda address, arguments: 0 <= address - REGION < REGION_SIZE,
     ),
 ]

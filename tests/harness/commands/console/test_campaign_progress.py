@@ -7,7 +7,7 @@ import io
 import pytest
 from rich.console import Console
 
-from splitbrain.harness.commands.console.campaign_progress import CampaignProgress, format_duration
+from splitbrain.harness.commands.console.progress import CampaignProgress, format_duration
 
 
 class Clock:

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from splitbrain.harness.environments.docker import run_resources
+from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.docker.attach import LABEL, AttachEnvironment
-from splitbrain.harness.environments.docker.existing_containers_option import parse_container_hosts
-from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
+from splitbrain.harness.environments.docker.hosts import parse_container_hosts
+from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
 from support.leftovers import on_engine, things_labelled
@@ -45,7 +45,7 @@ def cluster(scratch_image: str) -> Iterator[Mapping[str, str]]:
     labels = {RUN_LABEL: run}  # without an owner, so that no harness removes them
 
     def start(client):
-        subnet = run_resources.create_network(client, run, None, internal=True)
+        subnet = resources.create_network(client, run, None, internal=True)
         addresses = [str(subnet[11 + index]) for index in range(len(NODES))]
         for node, address in zip(NODES, addresses, strict=True):
             peers = [other for other in addresses if other != address]
@@ -60,7 +60,7 @@ def cluster(scratch_image: str) -> Iterator[Mapping[str, str]]:
             ).start()
 
     def remove(client):
-        for _, find, remove_one in run_resources.RESOURCE_KINDS:
+        for _, find, remove_one in resources.RESOURCE_KINDS:
             for name in find(client, run):
                 remove_one(client, name)
 

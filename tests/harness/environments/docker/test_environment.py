@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.environments import reexec_in_namespace
-from splitbrain.harness.environments.agent_environment import AgentEnvironment
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.docker import environment as docker_environment
-from splitbrain.harness.environments.docker import run_resources
+from splitbrain.harness.environments.docker import resources
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.docker.run_resources import RUN_LABEL, Owner
+from splitbrain.harness.environments.docker.resources import RUN_LABEL, Owner
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.undo_log import FileUndoLog, RunEntry
@@ -271,7 +271,7 @@ _ELSEWHERE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--moun
 def test_resources_of_an_owner_in_another_pid_namespace_are_kept(
     engine: DockerClient, request: pytest.FixtureRequest
 ) -> None:
-    if (reason := reexec_in_namespace.why_unavailable()) is not None:
+    if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     labels = Owner.current().labels() | {RUN_LABEL: LIVING}
     network = engine.networks.create(labels[RUN_LABEL], internal=True, labels=labels)
@@ -341,7 +341,7 @@ def test_a_teardown_removes_everything_it_can_before_it_reports_a_failure(
     said: list[str] = []
     environment = DockerEnvironment(NODES, said.append, echo)
     refused: list[str] = []
-    remove = run_resources.remove_container
+    remove = resources.remove_container
 
     def refuse_once(client: DockerClient, name: str) -> None:
         if not refused:
@@ -351,9 +351,9 @@ def test_a_teardown_removes_everything_it_can_before_it_reports_a_failure(
 
     async def test() -> None:
         kinds = [
-            (kind, find, refuse_once if kind == "container" else rm) for kind, find, rm in run_resources.RESOURCE_KINDS
+            (kind, find, refuse_once if kind == "container" else rm) for kind, find, rm in resources.RESOURCE_KINDS
         ]
-        monkeypatch.setattr(run_resources, "RESOURCE_KINDS", kinds)
+        monkeypatch.setattr(resources, "RESOURCE_KINDS", kinds)
         assert not await environment.teardown()
         assert len([name for name in ours(engine) if name.startswith("/")]) == 1
         assert await environment.teardown()

@@ -15,7 +15,7 @@ import pytest
 from docker.errors import APIError
 
 from splitbrain.harness.environments.docker.node_image import archive_context, context_digest, remove_superseded
-from splitbrain.harness.environments.node_python_packages import fetch_msgspec, node_sources
+from splitbrain.harness.environments.real.packages import fetch_msgspec, node_sources
 from support import ROOT
 
 CONTEXT = {"Dockerfile": b"FROM base\n", "site/module.py": b"x = 1\n", "bin/node": b"#!/bin/sh\n"}

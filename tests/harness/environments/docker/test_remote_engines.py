@@ -16,7 +16,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import certifi
 import pytest
 
-from splitbrain.harness.environments.docker import engine, exec_in_container, run_resources
+from splitbrain.harness.environments.docker import engine, execution, resources
 from splitbrain.harness.environments.docker.base_image import require_image
 
 DEADLINE_S = 30.0
@@ -75,7 +75,7 @@ def asked(tmp_path, monkeypatch):
 
 def test_frames_arrive_although_tls_has_buffered_them(asked):
     async def talk():
-        start = partial(exec_in_container.ExecChannel, container="n1", command=["cat"])
+        start = partial(execution.ExecChannel, container="n1", command=["cat"])
         with closing(await engine.DockerEngine().open("reach the agent", start)) as channel:
             channel.send(b"hello\n")
             return [await asyncio.wait_for(asyncio.to_thread(channel.receive), DEADLINE_S) for _ in range(2)]
@@ -89,7 +89,7 @@ def test_podman_pulls_without_asking_a_registry_first(asked):
 
 
 def test_a_subnet_that_podman_finds_taken_is_passed_over(asked):
-    create = partial(run_resources.create_network, run="splitbrain-1", requested=None, internal=True)
+    create = partial(resources.create_network, run="splitbrain-1", requested=None, internal=True)
     asyncio.run(engine.DockerEngine().call("create a network", create))
     assert asked.count("/networks/create") == 2
 

@@ -6,7 +6,7 @@ import dataclasses
 import subprocess
 import sys
 
-from splitbrain.harness.environments.docker.run_resources import LABEL, Owner
+from splitbrain.harness.environments.docker.resources import LABEL, Owner
 
 
 def test_an_owner_is_restored_from_its_labels() -> None:

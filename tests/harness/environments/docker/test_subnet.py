@@ -8,7 +8,7 @@ from itertools import islice
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.environments.docker.run_resources import free_subnets, parse_routed_networks
+from splitbrain.harness.environments.docker.resources import free_subnets, parse_routed_networks
 
 ROUTES = """\
 Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT

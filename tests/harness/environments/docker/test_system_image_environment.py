@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.agent.measurement_types import ClockShift, CpuQuota, QueueCounts
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.measurements import ClockShift, CpuQuota, QueueCounts
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, NodeObservation
-from splitbrain.harness.environments.docker.run_resources import RUN_LABEL
-from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment
+from splitbrain.harness.environments.docker.resources import RUN_LABEL
+from splitbrain.harness.environments.docker.system_image import PodEnvironment
 from splitbrain.harness.errors import UsageError
 from support.gossip import StaticGossip, heard_by
 from support.layers import require_layers

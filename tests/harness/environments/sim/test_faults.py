@@ -12,12 +12,12 @@ import msgspec
 import pytest
 from msgspec.structs import asdict
 
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import CallFailed, ClockSetting, ConnectFailed, DiskSetting
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.cluster import Cluster
 
 NODES = ("n1", "n2", "n3")
 HOUR_MS = 3_600_000.0

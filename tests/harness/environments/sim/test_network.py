@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import DiskSetting
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import PacketCounts, ShapedLink, SimNetwork

@@ -7,7 +7,7 @@ import pytest
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
-from splitbrain.harness.environments.sim.raft_server import SimServer
+from splitbrain.harness.environments.sim.raft.server import SimServer
 from splitbrain.raft_impl.codec import decode_answer, encode
 from splitbrain.raft_impl.node import NodeConfig
 from splitbrain.raft_impl.types import Request

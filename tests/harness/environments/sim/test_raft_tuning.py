@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.raft_impl.service import Service
 from splitbrain.raft_impl.sessions import Sessions
 

@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from splitbrain.harness.environments.sim_programs.launch import find_preloads
-from splitbrain.harness.environments.sim_programs.python_command import PythonCommand, parse_command
+from splitbrain.harness.environments.sim.programs.command import PythonCommand, parse_command
+from splitbrain.harness.environments.sim.programs.launch import find_preloads
 
 PYTHON = sys.executable
 

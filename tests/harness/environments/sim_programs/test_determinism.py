@@ -9,10 +9,10 @@ import textwrap
 import pytest
 
 from splitbrain import simulate
-from splitbrain.harness.environments.sim_programs import environment as program_environment
-from splitbrain.harness.environments.sim_programs.fork_server import close_idle_servers
-from splitbrain.harness.environments.sim_programs.process_channel import Channel
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.environments.sim.programs import environment as program_environment
+from splitbrain.harness.environments.sim.programs.channel import Channel
+from splitbrain.harness.environments.sim.programs.fork_server import close_idle_servers
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT
 from support.programs.scripted import Simulated

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.environments.sim_programs import platform_support, process_channel
+from splitbrain.harness.environments.sim.programs import channel, support
 from splitbrain.harness.errors import UsageError
 from support.programs.scripted import Simulated
 
@@ -69,7 +69,7 @@ def test_a_program_cannot_catch_a_refusal(tmp_path):
 
 @pytest.mark.slow
 def test_a_busy_loop_and_a_blocked_read_are_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(process_channel, "BUSY_LIMIT_S", 0.2)
+    monkeypatch.setattr(channel, "BUSY_LIMIT_S", 0.2)
     busy = "import threading; done = []; threading.Timer(1, done.append, [1]).start()\nwhile not done: len(done)"
     assert re.search(r"a thread has computed for 0.2 s .* \(node.py:2\)", refuse(tmp_path, busy))
     blocked = "import os\nopen(os.pipe()[0]).read()"
@@ -113,10 +113,10 @@ def test_an_unsupported_interpreter_is_refused(tmp_path):
     ],
 )
 def test_an_unsupported_machine_is_named(monkeypatch, machine, release, reason):
-    monkeypatch.setattr("os.uname", lambda: platform_support.os.uname_result(("Linux", "host", release, "", machine)))
-    assert platform_support.why_unavailable() == reason
+    monkeypatch.setattr("os.uname", lambda: support.os.uname_result(("Linux", "host", release, "", machine)))
+    assert support.why_unavailable() == reason
 
 
 def test_an_unsupported_platform_is_named(monkeypatch):
     monkeypatch.setattr(sys, "platform", "darwin")
-    assert platform_support.why_unavailable() == "simulating a program needs Linux, and this platform is darwin"
+    assert support.why_unavailable() == "simulating a program needs Linux, and this platform is darwin"

@@ -5,8 +5,8 @@ import textwrap
 import pytest
 
 from splitbrain import simulate
-from splitbrain.harness.agent.measurement_types import ClockShift
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.measurements import ClockShift
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.errors import UsageError
 from support import ROOT

@@ -11,7 +11,7 @@ from collections import namedtuple
 import msgspec
 import pytest
 
-from splitbrain.harness.environments.sim_programs.recorder import describe_payload
+from splitbrain.harness.environments.sim.programs.recorder import describe_payload
 
 Vote = namedtuple("Vote", "term node")
 

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.environments.base import DiskSetting
-from splitbrain.harness.environments.sim_programs.disk import DiskMirror, identify
+from splitbrain.harness.environments.sim.programs.disk import DiskMirror, identify
 from support.programs.scripted import Simulated
 
 PROLOGUE = """

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness.environments.ssh import connection as ssh_connection
 from splitbrain.harness.environments.ssh.connection import RETRY_DELAYS_S, SshConnection
-from splitbrain.harness.environments.ssh.hosts_option import SshHost
-from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess
+from splitbrain.harness.environments.ssh.hosts import SshHost
+from splitbrain.harness.environments.ssh.login import SshAccess
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from support.sshd import DEADLINE_S, Machine, connected, generate_key
 from support.waiting import async_eventually

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.environments.ssh.hosts_option import SshHost, parse_ssh_hosts
-from splitbrain.harness.environments.ssh.resolve_endpoint import SshAccess, resolve_endpoint, resolve_node_address
+from splitbrain.harness.environments.ssh.hosts import SshHost, parse_ssh_hosts
+from splitbrain.harness.environments.ssh.login import SshAccess, resolve_endpoint, resolve_node_address
 from splitbrain.harness.errors import UsageError
 
 words = st.text("abcdefghijklmnopqrstuvwxyz0123456789", min_size=1, max_size=8)

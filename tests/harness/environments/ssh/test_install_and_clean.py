@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.ssh import install_and_clean as ssh_machine
+from splitbrain.harness.environments.ssh import installation as ssh_machine
 from splitbrain.harness.environments.ssh.connection import SshConnection
-from splitbrain.harness.environments.ssh.install_and_clean import (
+from splitbrain.harness.environments.ssh.installation import (
     clean,
     install,
     interpreter,

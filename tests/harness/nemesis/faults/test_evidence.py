@@ -11,21 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurement_types import (
-    ClockShift,
-    CpuQuota,
-    DiskCounts,
-    MemoryUse,
-    QueueCounts,
-    Slowdown,
-)
+from splitbrain.harness.agent.measurements import ClockShift, CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.partition import Partition
-from splitbrain.harness.nemesis.history_operations import is_proved, unproved_nodes
-from splitbrain.harness.nemesis.resolved_fault_base import Observations
+from splitbrain.harness.nemesis.history import is_proved, unproved_nodes
+from splitbrain.harness.nemesis.injection import Observations
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from splitbrain.harness.systems.form_and_observe_cluster import ClusterObservation
+from splitbrain.harness.systems.cluster import ClusterObservation
 from support.synthetic_clusters import (
     EFFECTIVE,
     FIVE,

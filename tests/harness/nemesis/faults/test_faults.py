@@ -11,7 +11,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 from msgspec.structs import fields
 
-from splitbrain.harness.agent.traffic_shaping_model import Traffic
+from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.clock import random_bump_ms, random_drift, random_skew_ms

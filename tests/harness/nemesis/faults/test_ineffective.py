@@ -10,14 +10,14 @@ import pytest
 from msgspec.structs import asdict
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.agent.pid_file_process import Process
-from splitbrain.harness.define_test import node_names
-from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.environments.sim.environment import SimEnvironment
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.agent.processes.pid_file import Process
+from splitbrain.harness.definition import node_names
+from splitbrain.harness.environments.local.environment import LocalEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.test import Test
 from support.sweeps import sweep
 

@@ -8,16 +8,16 @@ from random import Random
 import pytest
 
 from splitbrain import simulate
-from splitbrain.checkers.raft.check_traces import check_invariants
+from splitbrain.checkers.raft.check import check_invariants
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.environments.membership_changes import member_node, next_member_name
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.history_operations import Begun, Continued, Ended, Skipped, is_proved
-from splitbrain.harness.systems.form_and_observe_cluster import Cluster
-from splitbrain.harness.systems.raft import Raft
+from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped, is_proved
+from splitbrain.harness.systems.builtin.raft import Raft
+from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.membership import member_node, next_member_name
 from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import names, requested
 
@@ -168,7 +168,7 @@ def test_a_restarted_node_is_back_within_an_instant_and_can_be_hit_by_others(sim
 
 
 def test_a_run_with_restarts_ends_with_one_of_all_nodes_before_the_last_reads(tmp_path):
-    from splitbrain.harness.define_test import define
+    from splitbrain.harness.definition import define
     from splitbrain.harness.options import Options
     from splitbrain.harness.run.runner import run
     from splitbrain.harness.store import create_run_directory

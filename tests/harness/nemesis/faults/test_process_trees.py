@@ -11,11 +11,11 @@ import pytest
 from splitbrain import System
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
-from splitbrain.harness.environments.local import LocalEnvironment
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
+from splitbrain.harness.environments.local.environment import LocalEnvironment
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
-from splitbrain.harness.systems.redis import RedisClient
+from splitbrain.harness.systems.builtin.redis import RedisClient
 from splitbrain.harness.test import Test
 
 SERVER = """

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.docker.system_image_environment import PodEnvironment
-from splitbrain.harness.environments.local import LocalEnvironment
+from splitbrain.harness.environments.docker.system_image import PodEnvironment
+from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
-from splitbrain.harness.run.judge import Results
+from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.base import System

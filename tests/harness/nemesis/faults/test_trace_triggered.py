@@ -9,15 +9,15 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain import simulate
-from splitbrain.harness.agent.log_reader import TraceFollower
+from splitbrain.harness.agent.logs import TraceFollower
 from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.environments.sim.environment import SimEnvironment
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from splitbrain.harness.nemesis.faults.trace_triggered import RARE_EVENTS
-from splitbrain.harness.nemesis.nemesis_option import parse_nemesis
-from splitbrain.harness.nemesis.select_faults import select_possible_faults
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.nemesis.faults.events import RARE_EVENTS
+from splitbrain.harness.nemesis.option import parse_nemesis
+from splitbrain.harness.nemesis.selection import select_possible_faults
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 SMALL = {"nodes": 3, "rate": 30, "time_limit": 6, "interval": 2}

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 
-from splitbrain.harness.report.page.build_report import build_report
+from splitbrain.harness.report.page.content import build_report
 from support import ROOT
 from support.browser_page import VIEW, Opened
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.report.page.chart_data_types import PageData, sample_indexes
-from splitbrain.harness.report.page.failure_evidence import render_failed_check
-from splitbrain.harness.stored_runs.saved_run import read_results
+from splitbrain.harness.report.page.charts import PageData, sample_indexes
+from splitbrain.harness.report.page.content import build_report
+from splitbrain.harness.report.page.failure import render_failed_check
+from splitbrain.harness.stored_runs.run import read_results
 from splitbrain.harness.workloads.register import Register
 
 HOSTILE = '</script><script>alert(1)</script>" onload="alert(2)" \u202egnirts\u2066 &lt;b&gt;'
@@ -122,7 +122,7 @@ def test_what_a_run_has_found_is_not_checked_again(stale_read: Path, monkeypatch
     page = build_report(stale_read).render_html()
     monkeypatch.setattr(Register, "check", lambda *_: pytest.fail("it was checked"))
     monkeypatch.setattr(
-        "splitbrain.harness.report.page.recheck_history._check_with_workload",
+        "splitbrain.harness.report.page.recheck._check_with_workload",
         lambda *_, **__: pytest.fail("it was checked"),
     )
     assert build_report(stale_read).render_html() == page

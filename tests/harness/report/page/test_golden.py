@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness.report.page.build_report import Report, build_report
-from splitbrain.harness.report.page.chart_data_types import FaultPeriod, Leadership, NodeTimeline, Period
+from splitbrain.harness.report.page.charts import FaultPeriod, Leadership, NodeTimeline, Period
+from splitbrain.harness.report.page.content import Report, build_report
 from support.browser_page import Opened
 
 Image = pytest.importorskip("PIL.Image", reason="it compares images")

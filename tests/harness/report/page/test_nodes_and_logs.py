@@ -12,11 +12,11 @@ import pytest
 from playwright.sync_api import Browser
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.nemesis.fault_impact_rows import FaultRow
-from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.report.page.chart_data_types import Leadership, Outage, Period
-from splitbrain.harness.run.check_outcome import Check, DescribedViolation, Failure, failed_check
-from splitbrain.harness.run.log_patterns import check_log_patterns, measure_logs
+from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.report.page.charts import Leadership, Outage, Period
+from splitbrain.harness.report.page.content import build_report
 from support.browser_page import Opened
 
 SECOND = 10**9

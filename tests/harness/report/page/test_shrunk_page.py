@@ -11,19 +11,19 @@ from urllib.parse import unquote
 
 import pytest
 
-from splitbrain.harness.campaign.delete_generated_files import append_directory_if_emptied, list_run_files
+from splitbrain.harness.campaign.prune.files import append_directory_if_emptied, list_run_files
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.shrink import write_shrunk_reports
-from splitbrain.harness.report.diagram.stored_format import MAX_ROWS, read_diagram
-from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.run.build_and_run import run_test
-from splitbrain.harness.run.replay_artefact import read_artefact
+from splitbrain.harness.replay.artefact import read_artefact
+from splitbrain.harness.report.diagram.schema import MAX_ROWS, read_diagram
+from splitbrain.harness.report.page.content import build_report
+from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.simulator import save_shrunk_run
-from splitbrain.harness.shrink.summary_record import Size, Summary
+from splitbrain.harness.shrink.summary import Size, Summary
 from splitbrain.harness.store import DIAGRAM, claim_directory
-from splitbrain.harness.stored_runs.saved_run import load_results
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.stored_runs.run import load_results
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
 MS = 1_000_000

@@ -10,18 +10,18 @@ import pytest
 
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.sim.loop import Loop
-from splitbrain.harness.environments.sim_programs import platform_support
-from splitbrain.harness.environments.sim_programs.simulated_host import HostClock
-from splitbrain.harness.environments.timestamped_output import PrintedLine, read_printed_lines, write_printed_lines
-from splitbrain.harness.report.diagram.build_by_replay import build_diagram
-from splitbrain.harness.report.page.build_report import build_report
-from splitbrain.harness.run.failure_timeline import shorten, timeline
-from splitbrain.harness.stored_runs.saved_run import load_results
-from splitbrain.harness.testing.define_from_keywords import define_case
+from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.environments.sim.programs.host import HostClock
+from splitbrain.harness.environments.sim.programs.output import PrintedLine, read_printed_lines, write_printed_lines
+from splitbrain.harness.replay.timeline import shorten, timeline
+from splitbrain.harness.report.diagram.build import build_diagram
+from splitbrain.harness.report.page.content import build_report
+from splitbrain.harness.stored_runs.run import load_results
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import SUPPORT
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(platform_support.why_unavailable()), reason="no simulator")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(support.why_unavailable()), reason="no simulator")]
 
 MS = 1_000_000
 

@@ -13,11 +13,11 @@ import pytest
 
 from splitbrain.checkers import Operation, check
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.linearizability.counterexample.violation_to_record import serialize_violation
+from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
 from splitbrain.checkers.models import ILLEGAL
 from splitbrain.checkers.violation import Step, Violation
-from splitbrain.harness.report.html_helpers import escape_html
-from splitbrain.harness.report.page.failure_evidence import render_counterexample
+from splitbrain.harness.report.html import escape_html
+from splitbrain.harness.report.page.failure import render_counterexample
 from support.fuzz import made
 
 

@@ -19,7 +19,7 @@ from urllib.parse import unquote_to_bytes, urljoin
 
 import pytest
 
-from splitbrain.harness.report.page.build_report import build_report
+from splitbrain.harness.report.page.content import build_report
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser

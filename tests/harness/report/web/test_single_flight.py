@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from splitbrain.harness.report.web.catalogue_cache import SingleFlightCache
+from splitbrain.harness.report.web.cache import SingleFlightCache
 
 
 def test_an_answer_is_found_once_until_it_is_forgotten() -> None:

@@ -1,0 +1,1 @@
+"""The files that Jepsen writes, and the conventions of its workloads."""

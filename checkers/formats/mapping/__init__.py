@@ -1,0 +1,1 @@
+"""Map the fields and conventions of any file to events."""

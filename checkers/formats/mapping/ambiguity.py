@@ -1,0 +1,162 @@
+"""Detect and report the ignored fields of a file. The verdict may depend on them if they could be keys or outcomes."""
+
+import re
+from collections.abc import Iterator
+from shlex import quote
+
+from splitbrain.checkers.formats.mapping.fields import OUTCOMES, QUERIES, RESULT_NAMES, FieldMapper, matches_name
+from splitbrain.checkers.history import History, HistoryError
+from splitbrain.checkers.history.display import UPDATES, format_value, format_values, one_line
+from splitbrain.checkers.history.values import TRUE
+from splitbrain.checkers.models.lock import parse_token
+
+METADATA = r"latency|duration|elapsed|time|node|host|server|attempts?|retries|exception|final|debug"
+HARMLESS_NAMES = rf".*({METADATA}|id)(ns|us|ms|s)?"
+TOKEN_NAMES = r".*(token|fence)"
+SUCCESS_NAMES = rf"{RESULT_NAMES}|ok|success|succeeded|swapped|applied|acquired|granted"
+
+
+def list_possible_keys(fields: FieldMapper) -> tuple[str, ...]:
+    """Return the ignored fields that may be the key or part of it."""
+    if fields.overrides.get("key") == "key" and fields.paths.list_missing("key"):  # this says that there is no key
+        return ()
+    return tuple(
+        name
+        for name, (_, value, event) in fields.unlisted.items()
+        if name not in fields.dismissed
+        and not _is_metadata(name)
+        and not (_has_no_results(fields) and matches_name(name, SUCCESS_NAMES))
+        and (fields.are_operations or event.type == "invoke" or not isinstance(value, list | dict))
+    )
+
+
+def find_possible_result(fields: FieldMapper) -> str | None:
+    """Return an ignored field that is named like a result, if there is no other field for results."""
+    names = (name for name in fields.unlisted if matches_name(name, RESULT_NAMES))
+    return None if "result" in fields.names else next(names, None)
+
+
+def _is_metadata(name: str) -> bool:
+    """Return whether a word of the name is one of `METADATA`, as in `node_id` but not in `znode`."""
+    words = re.findall("[A-Z]?[a-z]+|[A-Z]+", name)
+    return any(matches_name(word, f"({METADATA})(id|name|stamp|ns|us|ms)?") for word in words)
+
+
+def _has_no_results(fields: FieldMapper) -> bool:
+    """Return whether the user has confirmed, with `--field result=value`, that no other field holds results."""
+    return fields.overrides.get("result") == "value"
+
+
+def require_values(fields: FieldMapper, history: History) -> None:
+    """Raise HistoryError if no update has an argument, or no query a result, and an ignored field may hold them."""
+    _require_results(fields, history)
+    for name, (_, _, event) in fields.unlisted.items():
+        if matches_name(name, HARMLESS_NAMES) and (event.f, name) != ("generate", "id"):
+            continue
+        if "value" not in fields.overrides and event.f in UPDATES and all(op.value is None for op in history):
+            raise HistoryError(_describe_ambiguous_field(fields, name, "value", "no operation has an argument"))
+        if "result" not in fields.overrides and (event.type == "ok" or matches_name(name, RESULT_NAMES)):
+            queries = {"acquire"} if matches_name(name, TOKEN_NAMES) else QUERIES - {"txn"}
+            if f := _find_operation_without_results(history, frozenset(queries)):
+                raise HistoryError(_describe_ambiguous_field(fields, name, "result", f"no {f} has a result"))
+
+
+def _require_results(fields: FieldMapper, history: History) -> None:
+    """Raise HistoryError if queries have values while their column of results is empty."""
+    if not fields.are_operations or "result" not in fields.names or "result" in fields.overrides:
+        return
+    f = _find_operation_without_results(history, frozenset(QUERIES - {"txn"}))
+    if f and any(op.f == f and op.value is not None for op in history):
+        value, result = fields.names["value"], fields.names["result"]
+        options = f"use --field result={value} if that holds the result, or else --field result={result}"
+        raise HistoryError(
+            one_line(f"{fields.source}: {f} has a {format_value(value)}, never a {format_value(result)}; {options}")
+        )
+
+
+def _find_operation_without_results(history: History, names: frozenset[str], blank: object = None) -> str:
+    """Return one of `names` if such operations succeeded, but none has a result other than `blank`; otherwise ""."""
+    f = ""
+    for op in history if any(op.f in names for op in history.columns.examples) else ():
+        if op.status == "ok" and op.f in names:
+            if op.result not in (None, blank) and not (op.echoed and op.f == "acquire"):
+                return ""
+            f = op.f
+    return f
+
+
+def find_ambiguity(fields: FieldMapper) -> str:
+    """Return an error message if an invalid verdict could be due to a misread or ignored field; otherwise ""."""
+    if fields.first_stated_ok and fields.first_assumed_ok and "type" not in fields.overrides:
+        where, name = f"{fields.source}:{fields.first_assumed_ok}", fields.names["type"]
+        return one_line(
+            f"{where}: no {format_value(name)}, unlike line {fields.first_stated_ok}, "
+            f"and invalid if that means success; write ok, fail or info, or confirm with --field type={name}"
+        )
+    if fields.first_not_found and "error" not in fields.overrides:
+        return one_line(
+            f"{fields.source}:{fields.first_not_found}: invalid if a read that found no key has returned null; confirm "
+            f"with --field error={fields.names.get('error', 'error')}, or record it as info"
+        )
+    for name, (_, value, _) in fields.unlisted.items():
+        is_success = type(value) is bool and matches_name(name.rpartition(".")[2], SUCCESS_NAMES)
+        if is_success and "result" not in fields.overrides:
+            return _describe_ambiguous_field(fields, name, "result", "not linearizable if every `ok` took effect")
+        if is_success and "." in name:
+            both = quote(f"result={fields.overrides['result']},{name}")
+            options = f"use --field {both} if it is the result of a cas, or else --ignore {quote(name)}"
+            problem = f"not linearizable if every `ok` took effect, but the field {format_value(name)} was ignored"
+            return one_line(f"{fields.source}:{fields.ignored[name].line}: {problem}; {options}")
+        if (
+            "result" not in fields.overrides
+            and matches_name(name, RESULT_NAMES)
+            and str(value).lstrip(":").lower() not in OUTCOMES
+        ):
+            return _describe_ambiguous_field(fields, name, "result", "not linearizable by its values")
+    return ""
+
+
+def find_token_ambiguity(fields: FieldMapper, history: History) -> str:
+    """Return an error message if no acquire has a fencing token, but an ignored field may hold one; otherwise ""."""
+    for name, (_, value, event) in fields.unlisted.items() if "result" not in fields.overrides else ():
+        if (
+            (event.f, event.type) == ("acquire", "ok")
+            and parse_token(value) is not None
+            and not matches_name(name, HARMLESS_NAMES)
+        ):
+            has_versions = any(op.version is not None for op in history.columns.examples)
+            if not has_versions and _find_operation_without_results(history, frozenset({"acquire"}), TRUE):
+                return _describe_ambiguous_field(fields, name, "result", "no acquire has a fencing token")
+    return ""
+
+
+def _describe_ambiguous_field(fields: FieldMapper, name: str, role: str, problem: str) -> str:
+    """Return the error message for an ignored field that may have this role, with the flags that resolve it."""
+    where, default_name = f"{fields.source}:{fields.ignored[name].line}", "value" if role == "result" else role
+    options = f"use --field {role}={name} if it holds the {role}, or else --field {role}={default_name}"
+    return one_line(f"{where}: {problem}, but the field {format_value(name)} was ignored; {options}")
+
+
+def describe_mapping(fields: FieldMapper) -> str:
+    """Return a one-line note on renamed fields, ignored fields and skipped lines, or "" if there are none."""
+    return one_line("; ".join(_list_notes(fields)))
+
+
+def _list_notes(fields: FieldMapper) -> Iterator[str]:
+    """Yield a phrase each for the renamed fields, the ignored fields and the skipped lines, if there are any."""
+    renamed = [f"{format_value(name)} as {role}" for role, name in fields.names.items() if name != role]
+    if renamed:
+        yield f"read {', '.join(renamed)}"
+    if fields.ignored:
+        yield f"ignored {format_values(fields.ignored, 12)}"
+    if fields.annotation_count:
+        lines = "1 line" if fields.annotation_count == 1 else f"{fields.annotation_count} lines"
+        yield f"skipped {lines} without a process, from line {fields.first_annotation}"
+
+
+def require_all_explained(fields: FieldMapper) -> None:
+    """Raise HistoryError for a field that has no role and was not excluded, as `--strict` demands."""
+    for name, field in fields.unlisted.items():
+        options = f"--field {quote(f'ROLE={name}')}, or list it with --ignore {quote(','.join(fields.unlisted))}"
+        problem = f"--strict: the field {format_value(name)} has no role"
+        raise HistoryError(one_line(f"{fields.source}:{field.line}: {problem}; give it one with {options}"))

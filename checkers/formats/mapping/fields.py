@@ -1,0 +1,491 @@
+"""Map the named fields of JSON, CSV and EDN records to their roles, such as process, f and value.
+
+A record is an event, a whole operation with its start and end times, or an annotation that belongs to no process. The
+first record of a client determines whether the file has events or whole operations. Fields that have no role are
+remembered, so that they can be reported.
+"""
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from shlex import quote
+from typing import Any, NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from splitbrain.checkers.formats.jepsen.independent import is_transaction
+from splitbrain.checkers.formats.mapping.returns import CallMatcher, translate_kind
+from splitbrain.checkers.history.columnar.events import TYPES
+from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, one_line
+from splitbrain.checkers.history.operation import (
+    MISSING,
+    NEMESIS,
+    UNKNOWN_PROCESS,
+    Event,
+    HistoryError,
+    Process,
+    Status,
+    is_mismatch,
+)
+from splitbrain.checkers.history.timestamps import parse_timestamp
+from splitbrain.checkers.history.values import Word
+
+Record = Mapping[str, Any]
+NATIVE_FIELDS = frozenset(Event.__struct_fields__)
+ROLES = (*Event.__struct_fields__, "result", "start", "end", "cas", "id")
+QUERIES = READ_OPERATIONS | {"drain", "generate"}
+"""Operations that are called for their results."""
+
+UNITS = ("ns|nanos(econds)?", "us|micros(econds)?", "ms|millis(econds)?", "s|secs?|seconds")
+_START, _END = "start|begin|call|invoke?|invocation", "end|finish|return|complete?|completion|stop"
+_TIME = r"(ed)?(time|at|ts|timestamp)?(ns|us|ms|s)?"
+RESULT_NAMES = r"result|res|output|out|response|resp|reply|answer|ret|returnvalue|retval"
+EVENT_ALIASES = {
+    "process": r"(process|client|thread|worker|session)(id)?|proc|pid|tid",
+    "f": r"op|operation|method|function|action|command|cmd",
+    "time": r"t|ts|at|time(stamp)?(ns|us|ms|s)?",
+}
+OPERATION_ALIASES = {
+    "process": EVENT_ALIASES["process"],
+    "f": EVENT_ALIASES["f"],
+    "type": r"status|outcome|ok|success",
+    "value": r"val|input|arg|argument",
+    "result": RESULT_NAMES,
+    "error": r"err",
+    "start": rf"({_START}){_TIME}|t0|tstart",
+    "end": rf"({_END}){_TIME}|t1|tend",
+}
+PORCUPINE_ALIASES = {"type": "kind", "id": "id"}
+"""Patterns for other names of each role, in lower case and without punctuation."""
+
+_CLOCK = r"(wall(clock)?|mono(tonic)?|unix|utc)(time(stamp)?|ts)?|(event|log|real|epoch)(time(stamp)?|ts)|date(time)?"
+_UNIT = "|".join(UNITS)
+FALLBACK_TIME_NAMES = rf"({_CLOCK}|(logged|recorded)at|when|now)({_UNIT})?|(epoch|clock|t|ts|time)({_UNIT})"
+"""Field names that are read as the time of an event only if it has none of the usual names."""
+
+OUTCOMES: dict[str, Status] = {
+    **dict.fromkeys(("ok", "success", "true"), "ok"),
+    **dict.fromkeys(("fail", "mismatch"), "fail"),
+    # Only Jepsen's `fail` promises that nothing happened. Other programs also call a timeout a failure.
+    **dict.fromkeys(("info", "unknown", "timeout", "error", "failed", "failure", "false"), "info"),
+}
+HTTP_OUTCOMES: dict[str, Status] = {
+    **dict.fromkeys(("200", "201", "204"), "ok"),
+    **dict.fromkeys(("408", "500", "502", "503", "504"), "info"),
+}
+NO_ERROR = r"nil|null|none|ok|success|false|0"
+NOT_FOUND = r".*(key(not?found|doesnotexist)|nosuchkey|nonode).*|(err)?notfound(error|exception)?|redisnil"
+"""Error strings that mean "no error", and those by which clients report a missing key."""
+HTTP_CODE_NAMES = r"(http)?status(code)?|(http|response)?code"
+OUTCOME_NAMES = r"status|outcome|state|ok|success|succeeded|committed"
+ERROR_NAMES = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
+"""Names of fields that may indicate that an operation did not succeed."""
+REQUIRED_FIELDS_HINT = (
+    "an event needs type, process and f, a whole operation f, start and end; "
+    "use --field ROLE=NAME if a field has another name, or --field f=Input.Op if it is nested"
+)
+MAX_IGNORED_FIELDS = 64
+FINAL = "final?"  # Maelstrom marks final reads with this field
+
+ROLES_WITH_SEVERAL_FIELDS = ("key", "cas", "result")
+
+
+class IgnoredField(NamedTuple):
+    """The first non-null value of a field that has no role, with its line and its event."""
+
+    line: int
+    value: object
+    event: Event
+
+
+class FieldMapper:
+    """Converts the records of one file to events.
+
+    `names` maps each role to its field name in the file. It starts with the `overrides` from `--field`, and grows as
+    new fields are seen. `renames` translates the names of operations and outcomes. The `excluded` fields get no role.
+    """
+
+    def __init__(
+        self,
+        source: str,
+        overrides: Mapping[str, str] | None = None,
+        renames: Mapping[str, str] | None = None,
+        excluded: Collection[str] = (),
+    ) -> None:
+        self.source, self.overrides, self.renames, self.excluded = source, overrides or {}, renames or {}, excluded
+        self.paths = FieldPaths(self.overrides)
+        self.calls = CallMatcher(source, has_key_parts="," in self.overrides.get("key", ""))
+        self._has_returns = False
+        self.names = dict(self.overrides)
+        self.ignored: dict[str, IgnoredField] = {}
+        self.seen: set[str] = set()
+        self.dismissed: set[str] = set()  # ignored fields that look like an outcome, for which the user named another
+        self.annotation_count = self.first_annotation = 0
+        self.first_stated_ok = self.first_assumed_ok = 0  # line numbers: with a status, and without
+        self.first_not_found = 0  # the line of a read whose error was treated as a result of null
+        self.dropped_line = 0  # the last line, if it was cut off and therefore ignored
+        self.unterminated_cas_line = 0  # the last line, if it is a failed cas whose error may be cut off
+        self.final_events: set[tuple[int, Process]] = set()  # by line, those marked as FINAL
+        self.are_operations: bool | None = None
+        self.defaults: dict[str, str] = {}
+        """The values of roles that a record may omit. As in Elle, transactions need no `f`, and may have no process."""
+        self.raw_values = False
+        """Whether the parser may return values as `Raw` JSON, for a `LazyJsonTable`."""
+
+    @property
+    def must_see_every_record(self) -> bool:
+        """Whether even a field with a standard name may have another meaning, so that no fast path applies."""
+        return bool(self.overrides or self.renames or self._has_returns or NATIVE_FIELDS.intersection(self.excluded))
+
+    @property
+    def unlisted(self) -> dict[str, IgnoredField]:
+        """The ignored fields that the user has not excluded."""
+        return {name: field for name, field in self.ignored.items() if name not in self.excluded}
+
+    def learn_fields(self, record: Record) -> Record:
+        """Update the layout and `names` from the record, and return it with the fields that `overrides` name."""
+        record = self.paths.expand(record) if self.overrides else record
+        if self.are_operations is None:
+            self._infer_layout(record)
+        elif not self.seen.issuperset(record):
+            self._assign_roles(record, OPERATION_ALIASES if self.are_operations else {})
+        return record
+
+    def rename(self, f: object) -> Any:  # noqa: ANN401 - any value in a history
+        """Return the name of an operation after `renames`, which also match a number or a boolean."""
+        f = _strip_colon(f)
+        if self.renames and (renamed := self._look_up(f)) and renamed not in TYPES:
+            f = renamed
+        return f.lower() if type(f) is str and (self.are_operations or self._has_returns) else f
+
+    def _look_up(self, name: object) -> str | None:
+        text = str(_strip_colon(name))
+        return self.renames.get(text) or self.renames.get(text.lower())
+
+    def to_events(self, record: Record, line: int) -> Sequence[Event]:
+        """Return the events of a record: none, one, or a call and its completion. Raises HistoryError.
+
+        An annotation has none, and is counted. Also updates the layout, `names` and `ignored` from the record.
+        """
+        record = self.learn_fields(record)
+        by_role = {role: record[name] for role, name in self.names.items() if name in record}
+        has_other_fields = len(by_role) < len(record)
+        if self.renames and "type" in by_role and (renamed := self._look_up(by_role["type"])) in TYPES:
+            by_role["type"] = renamed
+        if self.defaults:
+            self._fill_defaults(by_role)
+        if self.are_operations is False and self.must_see_every_record:
+            self._match_with_call(by_role, line)
+        process, f, kind = (
+            _strip_colon(by_role.get("process")),
+            self.rename(by_role.get("f")),
+            _strip_colon(by_role.get("type")),
+        )
+        if self.paths.parts:
+            self._choose_among_fields(by_role, f)
+        if process == NEMESIS:
+            return [
+                _build_event(
+                    by_role, kind if _is_event_type(kind) else "info", process, f if f and type(f) is str else NEMESIS
+                )
+            ]
+        if record and process is None and (f is None if self.are_operations else _is_annotation(f, kind)):
+            self.annotation_count, self.first_annotation = self.annotation_count + 1, self.first_annotation or line
+            return []
+        for role in ("f", "start") if self.are_operations else ("process", "f") if kind else ("f", "type"):
+            if by_role.get(role) is None:
+                raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {REQUIRED_FIELDS_HINT}")
+        if type(process) in (list, dict) or type(f) is not str:
+            expected = "a process must be an integer or a string, and f must be the name of an operation"
+            expected += f"; give it one with --rename {format_value(f)}=NAME" if isinstance(f, int) else ""
+            raise HistoryError(
+                f"{self.source}:{line}: not an event: process {format_value(process)}, f {format_value(f)}; {expected}"
+            )
+        if self.are_operations:
+            events = self._split_operation(by_role, f"of line {line}" if process is None else process, f, line)
+            if events[-1].type == "ok" and kind is None:
+                self._assume_ok(record, line)
+            elif events[-1].type == "ok":
+                self.first_stated_ok = self.first_stated_ok or line
+        else:
+            events = [_build_event(by_role, kind, process, f)]
+        if has_other_fields or self.overrides:
+            self._record_ignored(record, line, events[-1])
+        return events
+
+    def _match_with_call(self, by_role: dict[str, Any], line: int) -> None:
+        """Give a call or a return the type of an event, and a completion the fields that it omits."""
+        kind, error = _strip_colon(by_role.get("type")), by_role.get("error")
+        if self._has_returns and (translated := translate_kind(kind)):
+            is_failure = translated == "ok" and _is_error(error)
+            kind = by_role["type"] = translated if not is_failure else "fail" if is_mismatch(error) else "info"
+        if _is_event_type(kind) and _strip_colon(by_role.get("process")) != NEMESIS:
+            self.calls.complete(by_role, kind, line)
+
+    def _choose_among_fields(self, by_role: dict[str, Any], f: object) -> None:
+        """Take the value and the result from those roles that have two fields.
+
+        A cas has both of its fields as its value, and the second of two results. Without a field for values, other
+        operations use the new value of a cas as theirs.
+        """
+        if "cas" in by_role and f == "cas":
+            by_role["value"] = by_role["cas"]
+        elif "value" not in self.names and isinstance(by_role.get("cas"), list):
+            by_role["value"] = by_role["cas"][-1]
+        if "result" in by_role and self.paths.is_group(self.names["result"]):
+            by_role["result"] = by_role["result"][-1 if f == "cas" else 0]
+
+    def _infer_layout(self, record: Record) -> None:
+        """Infer the field names and, if this is a client's record, whether records are whole operations or events."""
+        self.names, self.seen = dict(self.overrides), set()
+        self._assign_roles(record, OPERATION_ALIASES)
+        kind = _strip_colon(record.get(self.names.get("type", "")))
+        are_operations = "start" in self.names and kind not in ("invoke", "call")
+        if not are_operations:
+            self.names, self.seen = dict(self.overrides), set()
+            self._assign_roles(record, EVENT_ALIASES)
+            if "type" not in self.names and any(translate_kind(record.get(name)) for name in ("Kind", "kind")):
+                self.seen = set()
+                self._assign_roles(record, PORCUPINE_ALIASES)
+            self._has_returns = translate_kind(record.get(self.names.get("type", ""))) is not None
+        if not are_operations and "time" not in self.names:
+            self.seen = set()
+            self._assign_roles(record, {"time": FALLBACK_TIME_NAMES})
+        process, f, value = (record.get(self.names.get(role, role)) for role in ("process", "f", "value"))
+        if _strip_colon(process) == NEMESIS:
+            return
+        if is_transaction(value):
+            self.defaults["f"] = "txn"
+            if process is None and not are_operations:
+                self.defaults["process"] = UNKNOWN_PROCESS
+        if self.defaults or (f is not None and (are_operations or process is not None or "id" in self.names)):
+            self.are_operations = are_operations
+
+    def _fill_defaults(self, by_role: dict[str, Any]) -> None:
+        """Give a client's record the `defaults` that it omits. An annotation or an event of the nemesis gets none."""
+        process, kind = _strip_colon(by_role.get("process")), _strip_colon(by_role.get("type"))
+        is_event = _is_event_type(kind) and (kind != "info" or process is not None)
+        if process != NEMESIS and (is_event or is_transaction(by_role.get("value"))):
+            by_role.update({role: name for role, name in self.defaults.items() if by_role.get(role) is None})
+
+    def _assign_roles(self, record: Record, aliases: Mapping[str, str]) -> None:
+        """Assign roles to new fields. Native names come first; a role that several fields match stays unassigned."""
+        new_names = [name for name in record if name not in self.seen]
+        self.seen.update(new_names if len(self.seen) < MAX_IGNORED_FIELDS else ())
+        new_names = [name for name in new_names if name not in self.excluded]
+        roles = [role for role in ROLES if role in NATIVE_FIELDS or role in aliases]
+        assigned = {name for role, name in self.names.items() if role != "result"}
+        self.names = {role: role for role in roles if role in new_names and role not in assigned} | self.names
+        for role, pattern in (*zip(roles, roles, strict=True), *aliases.items()) if aliases else ():
+            matching = [name for name in new_names if name not in self.names.values() and matches_name(name, pattern)]
+            if len(matching) == 1 and (role != "time" or parse_timestamp(record[matching[0]]) is not None):
+                self.names.setdefault(role, matching[0])
+
+    def _record_ignored(self, record: Record, line: int, event: Event) -> None:
+        """Remember the first non-null occurrence of each field without a role, for up to MAX_IGNORED_FIELDS fields."""
+        for name, value in record.items():
+            if name in self.ignored or name in self.names.values() or name in self.paths.parts:
+                continue
+            if name == FINAL and name not in self.excluded:  # never listed as ignored, so that no fast path skips it
+                self.final_events.update([(line, event.process)] if value is True else [])
+            elif value is not None and len(self.ignored) < MAX_IGNORED_FIELDS:
+                self.ignored[name] = IgnoredField(line, value, event)
+
+    def _assume_ok(self, record: Record, line: int) -> None:
+        """Treat an operation without a status as successful. Raises HistoryError if an ignored field says otherwise."""
+        self.first_assumed_ok = self.first_assumed_ok or line
+        for name, value in record.items():
+            role = None if name in self.names.values() or name in self.excluded else _guess_failure_role(name, value)
+            if role in self.overrides:
+                self.dismissed.add(name)
+            elif role is not None:
+                current = self.names.get(role, role)
+                problem = f"the field {format_value(name)} says {format_value(value)}, but was ignored"
+                fix = f"use --field {role}={name} if the operation did not succeed, or else --field {role}={current}"
+                raise HistoryError(one_line(f"{self.source}:{line}: {problem}; {fix}"))
+
+    def _split_operation(self, by_role: Record, process: Process, f: str, line: int) -> list[Event]:
+        """Return the invocation and the completion of a whole operation.
+
+        If the record has no result field, its value is the result of a query, or the argument of any other operation.
+        """
+        is_result = "result" not in by_role and f in QUERIES and f != "txn"
+        value, key = None if is_result else by_role.get("value"), by_role.get("key")
+        call = Event(time=by_role["start"], type="invoke", process=process, f=f, key=key, value=value)
+        end = _build_event(by_role, self._infer_status(by_role, f, line), process, f)
+        if end.type == "fail" and any(is_mismatch(by_role.get(role)) for role in ("type", "result", "error")):
+            end = replace(end, error="mismatch")  # the models look only at the error
+        return [call, replace(end, index=MISSING, time=by_role.get("end"))]
+
+    def _infer_status(self, by_role: Record, f: str, line: int) -> Status:
+        """Infer the status of a whole operation from its type, error, result and end time. Raises HistoryError.
+
+        Without an end time, ok becomes info, and fail is an error. A read that found no key is ok, and is noted in
+        `first_not_found`.
+        """
+        kind, error, result = by_role.get("type"), by_role.get("error"), by_role.get("result")
+        if kind is None and f not in QUERIES and type(result) is str and OUTCOMES.get(result.lower(), "ok") != "ok":
+            kind = result
+        if f in ("read", "get") and (kind == 404 or (kind is None and _is_not_found(error))):
+            kind, self.first_not_found = "ok", self.first_not_found or line
+        if kind is None:
+            kind = "ok" if not _is_error(error) else "fail" if is_mismatch(error) else "info"
+        status = OUTCOMES.get(str(_strip_colon(kind)).lower()) or HTTP_OUTCOMES.get(str(kind))
+        if status is None:
+            expected = "expected ok, fail (it certainly did not happen) or info (its outcome is unknown)"
+            expected += one_line(f"; say which with --rename {quote(f'{_strip_colon(kind)}=OUTCOME')}")
+            raise HistoryError(f"{self.source}:{line}: {self.names['type']} {format_value(kind)}; {expected}")
+        if parse_timestamp(by_role.get("end")) != MISSING:
+            return status
+        if status == "fail":
+            raise HistoryError(f"{self.source}:{line}: it failed but has no end; add one, or record it as info")
+        return "info"
+
+    def require_complete(self, event_count: int) -> None:
+        """Raise HistoryError if, at the end of the file, a required field never occurred or the time units differ."""
+        for role, name in self.overrides.items():
+            if missing := [path for path in self.paths.list_missing(name) if path not in NATIVE_FIELDS]:
+                which = "of that name" if missing == [name] else format_value(missing[0])
+                raise HistoryError(f"{self.source}: --field {role}={name}: no operation has a field {which}")
+        if self.annotation_count and not event_count:
+            raise HistoryError(
+                f"{self.source}:{self.first_annotation}: not an event, nor is any other line; {REQUIRED_FIELDS_HINT}"
+            )
+        if self.are_operations and "end" not in self.names:
+            raise HistoryError(f"{self.source}: operations have a start but no end; add it, or use --field end=NAME")
+        if self.are_operations:
+            start, end = self.names["start"], self.names["end"]
+            if len({_parse_time_unit(start), _parse_time_unit(end)} - {None}) > 1:
+                problem = f"{format_value(start)} and {format_value(end)} are in different units"
+                raise HistoryError(f"{self.source}: {problem}; record both times in one unit")
+
+
+def _parse_time_unit(name: str) -> str | None:
+    """Return the pattern in `UNITS` for the unit of time that a name ends with, or None."""
+    word = re.split(r"[\W_]+|(?<=[a-z])(?=[A-Z])", name.rstrip(" )]"))[-1]
+    stem = f"({_START}|{_END})?(ed)?(time(stamp)?|at|ts)?"
+    return next((unit for unit in UNITS if matches_name(word, f"{stem}({unit})")), None)
+
+
+@lru_cache(maxsize=256)
+def matches_name(name: str, pattern: str) -> bool:
+    """Return whether a field name matches the pattern, ignoring case and punctuation."""
+    return re.fullmatch(pattern, re.sub(r"[\W_]", "", name).lower()) is not None
+
+
+def _guess_failure_role(name: str, value: object) -> str | None:
+    """Return "type" or "error" if the field suggests that its operation did not succeed; otherwise None."""
+    if matches_name(name, OUTCOME_NAMES) and OUTCOMES.get(str(_strip_colon(value)).lower(), "ok") != "ok":
+        return "type"
+    if matches_name(name, HTTP_CODE_NAMES) and re.fullmatch("(?!404)[45][0-9][0-9]", str(value)):
+        return "type"
+    is_timeout = value is True and matches_name(name, "timeout")  # a number would be the configured timeout
+    return "error" if is_timeout or (matches_name(name, ERROR_NAMES) and _is_error(value)) else None
+
+
+def _is_error(error: object) -> bool:
+    """Return whether the value reports an error, as opposed to a placeholder such as `<nil>` or `None`."""
+    return bool(error) and error != "-" and not (isinstance(error, str) and matches_name(error, NO_ERROR))
+
+
+def _is_not_found(error: object) -> bool:
+    """Return whether the error is a string or keyword that matches `NOT_FOUND`."""
+    return isinstance(error, str | Word) and matches_name(str(error)[:200], NOT_FOUND)
+
+
+def _is_event_type(kind: object) -> bool:
+    """Return whether `kind` is a string in `TYPES`."""
+    return isinstance(kind, str) and kind in TYPES
+
+
+def _is_annotation(f: object, kind: object) -> bool:
+    """Return whether a record without a process is an annotation, rather than an event that lacks its process."""
+    return kind == "info" or (f is None and not _is_event_type(kind))
+
+
+def _build_event(by_role: Record, kind: object, process: Process, f: str) -> Event:
+    """Return an event of type `kind` from a record's fields by role. A completion's result becomes its value."""
+    error, version = by_role.get("error"), by_role.get("version", UNSET)
+    return Event(
+        index=by_role.get("index", MISSING),
+        time=by_role.get("time", MISSING),
+        type=str(kind),  # type: ignore[arg-type]
+        process=process,
+        f=f,
+        key=by_role.get("key"),
+        value=by_role["result"] if kind != "invoke" and _has_result(by_role, f) else by_role.get("value"),
+        error=UNSET if error is None else str(error),
+        version=int(version) if type(version) is str and re.fullmatch("[0-9]{1,18}", version) else version,
+        actual=by_role.get("actual", UNSET),
+        replied=by_role.get("replied", UNSET),
+    )
+
+
+def _has_result(by_role: Record, f: str) -> bool:
+    """Return whether a completion has a separate result. Next to the value of a read, `true` only means success."""
+    is_flag = (
+        by_role.get("result") is True and f in QUERIES - {"contains"} and "value" in by_role and "start" not in by_role
+    )
+    return "result" in by_role and not is_flag
+
+
+def _strip_colon(value: Any) -> Any:  # noqa: ANN401 - any value in a history
+    """Return a keyword or string as a string without a leading colon, and any other value unchanged."""
+    return str(value).removeprefix(":") if type(value) in (str, Word) else value
+
+
+class FieldPaths:
+    """Rewrites records so that each name given with `--field` is that of a top-level field.
+
+    A field whose own name has a dot or a comma takes precedence.
+    """
+
+    def __init__(self, names: Mapping[str, str]) -> None:
+        self._groups = {
+            name: name.split(",") for role, name in names.items() if role in ROLES_WITH_SEVERAL_FIELDS and "," in name
+        }
+        self.parts = {part for parts in self._groups.values() for part in parts}
+        """The fields that have a role together with others."""
+        self._paths = {*names.values(), *self.parts} - self._groups.keys()
+        self._parents = {path[:end] for path in self._paths for end, char in enumerate(path) if char == "."}
+        self._found: set[str] = set()
+        self._bare: dict[str, str] = {}  # for the parent of a value or a result, the path that it can stand for
+        for role in ("value", "result"):
+            parent, _, member = names.get(role, "").partition(",")[0].rpartition(".")
+            if parent and not member.isdecimal():
+                self._bare[parent] = f"{parent}.{member}"
+
+    def expand(self, record: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the record with the parents of paths replaced by their fields, and with a list for each group."""
+        flat = dict(self._flatten(record.items()))
+        for name, parts in self._groups.items():
+            if name in flat:
+                self._found.update([name, *parts])
+            elif any(flat.get(part) is not None for part in parts):
+                flat[name] = [flat.get(part) for part in parts]
+        self._found.update(self._paths.intersection(flat))
+        return flat
+
+    def _flatten(self, fields: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
+        for name, value in fields:
+            is_parent = name in self._parents and isinstance(value, dict | list)
+            if name in self._bare and name not in self._paths and value is not None and not isinstance(value, dict):
+                yield (
+                    self._bare[name],
+                    value,
+                )  # as when Go's `interface{}` holds a struct in calls, but an int in returns
+                continue
+            if name in self._paths or not is_parent:
+                yield name, value
+            if is_parent:
+                members = value.items() if isinstance(value, dict) else enumerate(value)
+                yield from self._flatten((f"{name}.{str(key).removeprefix(':')}", item) for key, item in members)
+
+    def is_group(self, name: str) -> bool:
+        """Return whether the name stands for several fields."""
+        return name in self._groups and name not in self._found
+
+    def list_missing(self, name: str) -> list[str]:
+        """Return the fields of a name that no record had."""
+        return [path for path in self._groups.get(name, [name]) if path not in self._found]

@@ -1,0 +1,1 @@
+"""Turn the replies that clients record into those that the built-in models expect."""

@@ -1,0 +1,244 @@
+"""A tree of files that knows which of its changes are durable. It knows nothing of FUSE, and is not thread-safe.
+
+Operations raise `RefusedError` for their caller, and OSError if the backing store fails. They rely on the checks that
+the kernel makes before it asks a file system: permissions, the types of inodes, and that no directory moves below
+itself.
+"""
+
+from __future__ import annotations
+
+import errno
+import itertools
+import stat
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+from .backing_store import BackingStore
+from .file import MAX_FILE_SIZE, File
+from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink
+from .journal import Journal, NameChange
+
+MAX_NAME_SIZE = 255
+WRITE_BACK_S = 30.0  # vm.dirty_expire_centisecs
+COMMIT_INTERVAL_S = 5.0  # ext4's option `commit`
+
+
+class Limits(NamedTuple):
+    """Beyond these, the oldest changes become durable early, as they do at Linux's dirty limit."""
+
+    undo_size: int = 64 << 20
+    record_count: int = 10_000
+    deleted_size: int = 256 << 20
+
+
+class VolatileDisk:
+    """The operations of a file system, and the ways in which their effects become durable."""
+
+    def __init__(
+        self,
+        store: BackingStore,
+        root: Attributes,
+        limits: Limits = Limits(),  # noqa: B008 - immutable
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.store, self._limits, self._clock = store, limits, clock
+        self._numbers = itertools.count(1)
+        self.root = Directory(next(self._numbers), root)
+        self.root.name_count = 1
+        self.journal = Journal(clock, self.release)
+        self.files: dict[int, File] = {}
+        """All that have content in the store, with or without a name."""
+        self.dirty_since: dict[File, float] = {}
+        """The files with an undo log, oldest first."""
+        self.undo_size = 0
+
+    # -- inodes
+
+    def create_inode(self, attributes: Attributes, *, target: bytes = b"", device: int = 0) -> Inode:
+        """Return a new inode without a name, of the type that its mode says."""
+        number = next(self._numbers)
+        if stat.S_ISREG(attributes.mode):
+            self.files[number] = File(number, attributes, self.store)
+            return self.files[number]
+        if stat.S_ISDIR(attributes.mode):
+            return Directory(number, attributes)
+        if stat.S_ISLNK(attributes.mode):
+            return SymbolicLink(number, attributes, target)
+        return Inode(number, attributes, device)
+
+    def release(self, inode: Inode) -> None:
+        """Give up one of the holds that `hold_count` counts."""
+        inode.hold_count -= 1
+        if isinstance(inode, File):
+            self.delete_if_unused(inode)
+
+    def delete_if_unused(self, file: File) -> None:
+        """Release the space of a file that has neither a name nor a hold."""
+        if not file.name_count and not file.hold_count:
+            self.clear_log(file)
+            self.store.delete(self.files.pop(file.number).number)
+
+    def set_attributes(self, inode: Inode, attributes: Attributes) -> None:
+        """Change the mode, the owner or the extended attributes."""
+        old, inode.attributes, inode.changed_ns = inode.attributes, attributes, time.time_ns()
+        if old != attributes:
+            self.journal.add_attributes(inode, old)
+            self._limit_journal()
+
+    # -- names
+
+    def link(self, directory: Directory, name: bytes, inode: Inode) -> None:
+        """Give an inode a name that is not in use."""
+        verb = b"link " if inode.name_count else b"create "
+        self._change_names(verb + directory.build_path(name), NameChange(directory, name, None, inode))
+
+    def unlink(self, directory: Directory, name: bytes) -> None:
+        """Remove the name of a file or of an empty directory."""
+        inode = _look_up(directory, name)
+        _require_empty(inode)
+        self._change_names(b"unlink " + directory.build_path(name), NameChange(directory, name, inode, None))
+
+    def rename(self, source: Directory, old: bytes, target: Directory, new: bytes, *, exchange: bool = False) -> None:
+        """Move an inode to another name. What had that name is removed, or with `exchange` gets the old one."""
+        moved, replaced = _look_up(source, old), target.entries.get(new)
+        if not exchange:
+            _require_empty(replaced)
+        returned = replaced if exchange else None
+        verb = b"exchange" if exchange else b"rename"
+        sequence = self._change_names(
+            b"%b %b -> %b" % (verb, source.build_path(old), target.build_path(new)),
+            NameChange(source, old, moved, returned),
+            NameChange(target, new, replaced, moved),
+        )
+        if replaced is not None:  # ext4's auto_da_alloc: the data of a replacement is written before its new name
+            for inode in (moved, returned):
+                if isinstance(inode, File):
+                    inode.seal(sequence)
+
+    def _change_names(self, description: bytes, *changes: NameChange) -> int:
+        for directory, name, old, new in changes:
+            directory.set_entry(name, new)
+            if old is not None:
+                old.hold_count += 1
+                old.changed_ns = directory.changed_ns
+            if new is not None:
+                new.changed_ns = directory.changed_ns
+        sequence = self.journal.add_names(description, changes)
+        self._limit_journal()
+        return sequence
+
+    # -- content
+
+    def write(self, file: File, offset: int, data: bytes | memoryview, is_mapped: bool = False) -> None:
+        """Write into the cache. `is_mapped`: see `File.write`."""
+        if offset + len(data) > MAX_FILE_SIZE:
+            raise RefusedError(errno.EFBIG)
+        undo_size = file.undo_size
+        file.write(offset, data, self.journal.sequence, is_mapped)
+        self._note_change(file, undo_size)
+
+    def send_to_drive(self, file: File) -> None:
+        """Pass the writes so far to the drive's cache, as O_DIRECT does. On ext4, any later sync flushes that."""
+        file.seal(self.journal.advance())
+
+    def resize(self, file: File, size: int) -> None:
+        """Cut the file off, or extend it with a hole."""
+        if size > MAX_FILE_SIZE:
+            raise RefusedError(errno.EFBIG)
+        undo_size, sequence = file.undo_size, self.journal.advance()
+        if size == 0:
+            file.emptied_by = sequence
+        self._note_change(file, undo_size, can_undo=file.resize(size, sequence))
+
+    def punch_hole(self, file: File, start: int, end: int) -> None:
+        """Turn the range into zeros, without changing the size."""
+        file.reserved.remove(start, end)
+        if start < file.size:
+            undo_size = file.undo_size
+            can_undo = file.punch_hole(start, min(end, file.size), self.journal.advance())
+            self._note_change(file, undo_size, can_undo=can_undo)
+
+    def close(self, file: File) -> None:
+        """Apply ext4's auto_da_alloc: a file that was emptied and written again is flushed when it is closed."""
+        if file.emptied_by is not None:
+            file.seal(self.journal.advance())
+            self.journal.join(file.emptied_by)
+            file.emptied_by = None
+
+    def _note_change(self, file: File, former_undo_size: int, *, can_undo: bool = True) -> None:
+        file.modified_ns = file.changed_ns = time.time_ns()
+        if file not in self.dirty_since:
+            self.dirty_since[file] = self._clock()
+        self.undo_size += file.undo_size - former_undo_size
+        if not can_undo:
+            self.write_back(file)
+        self._limit_undo_logs()
+
+    # -- durability
+
+    def sync(self, inode: Inode) -> None:
+        """Do what a successful `fsync` does."""
+        self.journal.sync(inode)
+        if isinstance(inode, File) and inode.batches:
+            self.undo_size -= inode.undo_size
+            inode.sync()
+            if inode.batches:
+                self.undo_size += inode.undo_size
+                self._limit_undo_logs()
+            else:
+                del self.dirty_since[inode]
+
+    def keep_failed_writes(self) -> None:
+        """Have the next sync write the pages that failed ones have dropped."""
+        for file in self.dirty_since:
+            file.dropped_pages.clear()
+
+    def sync_all(self) -> None:
+        """Make everything durable."""
+        for file in list(self.dirty_since):
+            self.clear_log(file)
+        self.journal.retire(self.journal.records.values())
+        self.journal.commit()
+
+    def write_back(self, file: File) -> None:
+        """Make the content of a file durable, even the pages that a failed sync has dropped."""
+        self.clear_log(file)
+        self.journal.commit()  # on ext4, a new size cannot be durable before an earlier change of a name
+
+    def write_back_expired(self) -> None:
+        """Do what the kernel does in the background. Call it about once a second."""
+        now, journal = self._clock(), self.journal
+        for file in [file for file, since in self.dirty_since.items() if now - since >= WRITE_BACK_S]:
+            self.write_back(file)
+        while journal.records and now - journal.get_oldest().time >= WRITE_BACK_S:
+            journal.retire([journal.get_oldest()])
+        if now - journal.opened_at >= COMMIT_INTERVAL_S:
+            journal.commit()
+
+    def clear_log(self, file: File) -> None:
+        """Forget how to undo the changes of a file."""
+        self.undo_size -= file.undo_size
+        file.clear_log()
+        self.dirty_since.pop(file, None)
+
+    def _limit_undo_logs(self) -> None:
+        while self.undo_size > self._limits.undo_size:
+            self.write_back(next(iter(self.dirty_since)))
+
+    def _limit_journal(self) -> None:
+        journal, limits = self.journal, self._limits
+        while len(journal.records) > limits.record_count or journal.held_size > limits.deleted_size:
+            journal.retire([journal.get_oldest()])
+            journal.commit()  # else a truncation and the rewrite that it is joined to could be separated
+
+
+def _look_up(directory: Directory, name: bytes) -> Inode:
+    if name not in directory.entries:
+        raise RefusedError(errno.ENOENT)
+    return directory.entries[name]
+
+
+def _require_empty(inode: Inode | None) -> None:
+    if isinstance(inode, Directory) and inode.entries:
+        raise RefusedError(errno.ENOTEMPTY)

@@ -1,0 +1,88 @@
+"""Support for libfaketime, which shifts the wall clock of one process: check that it works, and measure the shift.
+
+The library reads its configuration file whenever the process asks libc for the time. The file's access time therefore
+shows whether the process has read the clock since the file was replaced, and a second process with the same environment
+variables shows which time it got.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import subprocess
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from .measurements import ClockShift
+
+FILE = "faketime"
+"""The name of the file that holds the clock offset."""
+
+_DATE_TIMEOUT_S = 1.0
+_GO_BUILD_INFO = b"\xff Go buildinf:"
+"""A marker in every Go executable (see Go's package debug/buildinfo)."""
+
+
+def find_library(root: Path = Path("/usr")) -> Path | None:
+    """Return the library, from where Debian, Fedora, Arch or `make install` put it; None if it is not installed."""
+    folders = ("lib/*", "lib64", "lib", "local/lib")
+    candidates = (path for folder in folders for path in sorted(root.glob(f"{folder}/faketime/libfaketimeMT.so.1")))
+    return next(candidates, None)
+
+
+def environment_variables(directory: Path) -> dict[str, str] | None:
+    """Return the environment variables of a process whose clock follows FILE; None if the library is not installed."""
+    library = find_library()
+    if library is None:
+        return None
+    return {
+        # Preload libc to force its allocator: libfaketime hangs with others, such as jemalloc in Redis.
+        "LD_PRELOAD": f"{library}:libc.so.6",
+        "FAKETIME_NO_CACHE": "1",
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        # Otherwise timed waits on the monotonic clock are prolonged: Python with two threads stalls for up to a second.
+        "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+        "FAKETIME_DISABLE_SHM": "1",
+        "FAKETIME_TIMESTAMP_FILE": str(directory / FILE),
+    }
+
+
+def find_obstacle(pid: int, directory: Path) -> str | None:
+    """Return why the clock of a running process cannot be shifted or the shift not be verified; None if both can.
+
+    The result is also None if the process cannot be inspected.
+    """
+    if os.statvfs(directory).f_flag & os.ST_NOATIME:
+        return f"{directory} is mounted with noatime, which hides whether the program reads the clock"
+    try:
+        if "libfaketime" not in Path(f"/proc/{pid}/maps").read_text(encoding="utf-8", errors="replace"):
+            return "the program has not loaded libfaketime: it must be linked dynamically, and get its variables"
+        with (
+            Path(f"/proc/{pid}/exe").open("rb") as file,
+            mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as program,
+        ):
+            if program.find(_GO_BUILD_INFO) >= 0:
+                return "the program is written in Go, and does not ask libc for the time"
+    except OSError:  # it has exited, or belongs to another user
+        return None
+    return None
+
+
+def measure_shift(directory: Path, variables: Mapping[str, str]) -> ClockShift:
+    """Return the clock offset that a process with these variables has seen.
+
+    Its `off_ns` is None if FILE has not been read since it was replaced, or if the measurement fails.
+    """
+    status = (directory / FILE).stat()
+    if status.st_atime_ns <= status.st_ctime_ns:
+        return ClockShift()
+    begin_ns = time.time_ns()
+    try:
+        result = subprocess.run(
+            ["date", "+%s%N"], env=dict(variables), capture_output=True, timeout=_DATE_TIMEOUT_S, check=True
+        )
+    except subprocess.SubprocessError:  # on a busy machine, say
+        return ClockShift()
+    half_ns = (time.time_ns() - begin_ns) // 2
+    return ClockShift(int(result.stdout) - begin_ns - half_ns, half_ns)

@@ -1,0 +1,136 @@
+"""Read a node's log and its trace while they are written.
+
+Positions in a log count all bytes printed, including any that were removed since.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import time
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from .processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, MAX_LINE_BYTES, find_gap, lock_log
+
+_LAST_LINES_BYTES = 1 << 14
+_MAX_LOG_BACKLOG_BYTES = 1 << 20
+"""Lines that are further than this from the end of the log are too old to trigger a fault, and are skipped."""
+
+_POLL_S = 0.001
+_MAX_TRACE_BACKLOG_BYTES = 1 << 18
+"""Events that are further than this from the end of the file are too old to matter, and are skipped."""
+
+
+@contextmanager
+def _open_log(path: Path) -> Iterator[tuple[int, int, int]]:
+    """Yield the log's descriptor, the position of its end, and how many bytes were removed from it. Raises OSError."""
+    with path.open("rb") as log:
+        lock_log(log.fileno())
+        _, removed = find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
+        yield log.fileno(), os.fstat(log.fileno()).st_size + removed, removed
+
+
+def count_printed_bytes(path: Path) -> int:
+    """Return the position of the end of the log; 0 if it cannot be read."""
+    try:
+        with _open_log(path) as (_, end, _):
+            return end
+    except OSError:
+        return 0
+
+
+def read_last_lines(path: Path, before: int | None = None) -> list[str]:
+    """Return the last non-empty lines of the log, or those before a position; [] if they are gone or unreadable."""
+    try:
+        with _open_log(path) as (descriptor, end, removed):
+            end = end if before is None else min(end, before)
+            offset = end if end <= HEAD_BYTES else end - removed
+            if end > HEAD_BYTES >= offset:
+                return []
+            text = os.pread(descriptor, min(offset, _LAST_LINES_BYTES), max(0, offset - _LAST_LINES_BYTES))
+    except OSError:
+        return []
+    return [line.strip() for line in text.decode(errors="replace").split("\n") if line.strip()]
+
+
+def find_matches(lines: Iterable[bytes], patterns: Collection[str]) -> dict[str, str]:
+    """Return the last line that matches each pattern, for the patterns that match any."""
+    texts = (line[:MAX_LINE_BYTES].decode(errors="replace").rstrip("\r") for line in lines)
+    return {pattern: text for text in texts for pattern in patterns if re.search(pattern, text)}
+
+
+class LogFollower:
+    """Finds matching lines in what is appended to a log, which need not exist."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._position: int | None = None
+
+    def wait(self, patterns: Collection[str], limit_s: float) -> dict[str, str]:
+        """Wait up to `limit_s` for new lines that match; see `find_matches`. Lines before the first call are old."""
+        deadline_s = time.monotonic() + limit_s
+        while not (matches := find_matches(self._read_new_lines(), patterns)) and time.monotonic() < deadline_s:
+            time.sleep(_POLL_S)
+        return matches
+
+    def _read_new_lines(self) -> list[bytes]:
+        """Return the complete lines that were appended since the last call."""
+        try:
+            with _open_log(self._path) as (descriptor, end, removed):
+                start = end if self._position is None else min(end, max(self._position, end - _MAX_LOG_BACKLOG_BYTES))
+                *lines, incomplete = os.pread(descriptor, end - start, start - removed).split(b"\n")
+        except FileNotFoundError:
+            self._position = 0
+            return []
+        self._position = end - len(incomplete)
+        return lines
+
+
+class TraceFollower:
+    """Reads what is appended to the file, which need not exist."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._offset: int | None = None
+
+    def wait(self, kinds: Collection[str], limit_s: float) -> list[tuple[str, int]]:
+        """Wait up to `limit_s` for new events of these kinds, and return the kind and age in nanoseconds of each.
+
+        The age is 0 if the event has no timestamp.
+        """
+        deadline_s, quoted_kinds = time.monotonic() + limit_s, [json.dumps(kind).encode() for kind in kinds]
+        while True:
+            events = (
+                _parse_event(line) for line in self._read_new_lines() if any(quoted in line for quoted in quoted_kinds)
+            )
+            matches = [(kind, age_ns) for kind, age_ns in events if kind in kinds]
+            if matches or time.monotonic() >= deadline_s:
+                return matches
+            time.sleep(_POLL_S)
+
+    def _read_new_lines(self) -> list[bytes]:
+        """Return the whole lines appended since the last call, up to _MAX_BACKLOG_BYTES; [] on the first call."""
+        try:
+            size = os.stat(self._path).st_size
+        except FileNotFoundError:
+            size = 0
+        self._offset = size if self._offset is None else max(self._offset, size - _MAX_TRACE_BACKLOG_BYTES)
+        if size <= self._offset:
+            return []
+        with self._path.open("rb") as file:
+            file.seek(self._offset)
+            *lines, partial_line = file.read(_MAX_TRACE_BACKLOG_BYTES).split(b"\n")
+            self._offset = file.tell() - len(partial_line)
+        return lines
+
+
+def _parse_event(line: bytes) -> tuple[str, int]:
+    """Return the kind and the age in nanoseconds of a trace event; an empty kind if the line is malformed."""
+    try:
+        event, now_ns = json.loads(line), time.monotonic_ns()
+        return str(event["kind"]), max(0, now_ns - int(event.get("time_ns", now_ns)))
+    except (ValueError, KeyError, TypeError):  # cut off by a kill
+        return "", 0

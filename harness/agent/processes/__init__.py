@@ -1,0 +1,1 @@
+"""The processes of a node: start, find, signal and stop them."""

@@ -1,0 +1,100 @@
+"""Read the state, the descendants and the CPU quota of processes from /proc and from their control group."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ..measurements import CpuQuota
+
+ROOT = Path("/sys/fs/cgroup")
+_PERIOD_MS = 100
+
+
+class ProcessState(NamedTuple):
+    """From `/proc/PID/stat`. `code`: R, S and D are running or waiting, T is stopped, Z is a zombie."""
+
+    pid: int
+    code: str
+    parent: int
+    group: int
+    started: int
+    """In clock ticks since the machine was booted."""
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the process is neither a zombie nor dead. A stopped process is alive."""
+        return self.code not in "ZX"
+
+
+def read_process_state(pid: int) -> ProcessState | None:
+    """Return the state of the process with that pid (proc(5), fields 3 to 5 and 22 of stat); None if there is none."""
+    try:
+        stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return None
+    # The command's name is in parentheses and may contain anything, so fields are counted after it.
+    fields = stat.rpartition(")")[2].split()
+    return ProcessState(pid, fields[0], int(fields[1]), int(fields[2]), int(fields[19]))
+
+
+def all_pids() -> list[int]:
+    """Return the pids of all processes that can be seen from here."""
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def descendants(root: int) -> list[ProcessState]:
+    """Return the living descendants of a process, parents before their children."""
+    children_of = (
+        _read_children if Path("/proc/self/task", str(os.getpid()), "children").exists() else _build_children_lookup()
+    )
+    states = children_of(root)
+    for state in states:  # breadth-first: the list grows during the loop
+        states += children_of(state.pid)
+    return [state for state in states if state.is_alive]
+
+
+def _read_children(parent: int) -> list[ProcessState]:
+    """Return the children of a process, as the kernel lists them for each of its threads."""
+    pids: list[str] = []
+    with suppress(OSError):  # the process has just ended
+        for thread in os.listdir(f"/proc/{parent}/task"):
+            with suppress(OSError):  # only this thread has ended
+                pids += Path(f"/proc/{parent}/task/{thread}/children").read_text(encoding="ascii").split()
+    return [state for pid in pids if (state := read_process_state(int(pid))) is not None]
+
+
+def _build_children_lookup() -> Callable[[int], list[ProcessState]]:
+    """Scan all processes and return a function from a pid to its children, for kernels that do not list children."""
+    children: dict[int, list[ProcessState]] = {}
+    for pid in all_pids():
+        if (state := read_process_state(pid)) is not None:
+            children.setdefault(state.parent, []).append(state)
+    return lambda parent: children.get(parent, [])[:]
+
+
+def read_cpu_quota(root: Path = ROOT) -> CpuQuota | None:
+    """Return the quota of the control group mounted at `root`; None if the kernel does not support quotas."""
+    try:
+        if (root / "cpu.max").exists():
+            quota, period = _read_text(root / "cpu.max").replace("max", "-1").split()
+            throttled_ms = _read_cpu_stat(root)["throttled_usec"] // 1000
+        else:
+            quota, period = (_read_text(root / "cpu" / f"cpu.cfs_{name}_us") for name in ("quota", "period"))
+            throttled_ms = _read_cpu_stat(root / "cpu")["throttled_time"] // 1_000_000
+    except (OSError, ValueError, KeyError):
+        return None
+    return CpuQuota(max(0, int(quota)) / int(period) * _PERIOD_MS, throttled_ms)
+
+
+def _read_cpu_stat(group: Path) -> dict[str, int]:
+    """Return the counters in a control group's cpu.stat, by name."""
+    words = _read_text(group / "cpu.stat").split()
+    return dict(zip(words[::2], map(int, words[1::2]), strict=True))
+
+
+def _read_text(path: Path) -> str:
+    return path.read_text(encoding="ascii").strip()

@@ -1,0 +1,108 @@
+"""A node that runs as a systemd unit. Systemd starts and stops the unit, but signals go directly to its processes."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from .pid_file import ProcessError, wait_until
+from .procfs import ProcessState, read_process_state
+from .tree import ROLES_DIRECTORY, NodeProcess, NodeTree, RoleTrees
+
+_DEADLINE_S = 30.0
+_CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified"))
+"""Where systemd's control groups may be mounted: in version 2, in version 1, in both."""
+_START_TIMEOUT_S = 5.0
+_CLD_EXITED = 1
+"""The ExecMainCode of a normal exit (see waitid(2)). It is 0 while the process runs; other values mean a signal."""
+
+
+def open_node_process(directory: Path, unit: str) -> NodeProcess:
+    """Return the node whose files are in `directory`: a systemd unit if `unit` is set, else supervised trees."""
+    if unit:
+        return SystemdService(unit, directory)
+    return RoleTrees(directory) if (directory / ROLES_DIRECTORY).exists() else NodeTree(directory)
+
+
+class SystemdService(NodeProcess):
+    """The processes of a unit; `state` is that of the main process.
+
+    A file in `directory` tells cleanup how to restore the unit's initial state: `start UNIT` or `stop UNIT`.
+    """
+
+    def __init__(self, unit: str, directory: Path) -> None:
+        super().__init__(directory / "node.service")  # not *.pid, or clean.sh would kill the process
+        self._unit = unit
+        self._cgroup = ""
+        initial_state_file = directory / "found.service"
+        if not initial_state_file.exists():
+            initial_state_file.write_text(f"{'start' if self.state() else 'stop'} {unit}\n", encoding="ascii")
+
+    def state(self) -> ProcessState | None:
+        """Return the state of the main process. If the known one is gone, ask systemd and update the pid file."""
+        if (state := super().state()) is not None:
+            return state
+        pid = int(self._read_property("MainPID") or 0)
+        if not pid or (state := read_process_state(pid)) is None or not state.is_alive:
+            return None
+        self._write_pid_file(pid)
+        return state
+
+    def tree(self) -> list[ProcessState]:
+        """Return the processes in the unit's control group, which they cannot leave, starting with the main process."""
+        main = super().tree()
+        self._cgroup = self._cgroup or self._read_property("ControlGroup").strip("/")
+        files = [file for root in _CGROUPS if self._cgroup for file in (root / self._cgroup).rglob("cgroup.procs")]
+        pids = {int(pid) for file in files for pid in file.read_text(encoding="ascii").split()}
+        others = map(read_process_state, sorted(pids - {state.pid for state in main}))
+        return [*main, *(state for state in others if state is not None and state.is_alive)]
+
+    def start(self, command: Sequence[str], directory: Path, output: Path, variables: Mapping[str, str]) -> None:
+        """Start the unit, unless it is running. The arguments do not matter: the unit has its own.
+
+        Waits a few seconds for the main process, and returns without an error if none appears.
+        """
+        with suppress(ProcessError):  # fails for a unit that has never run
+            self._run_systemctl("reset-failed")  # or systemd would refuse frequent restarts
+        # Do not wait until the unit is ready, because that may need the other nodes.
+        self._run_systemctl("start", "--no-block")
+        with suppress(ProcessError):
+            wait_until("did not start", lambda: self.state() is not None, _START_TIMEOUT_S)
+
+    def kill(self, deadline_s: float) -> int | None:
+        """SIGKILL the unit's processes, and stop it, or systemd might start it again."""
+        self.record_intended_exit()
+        pid = self.signal(signal.SIGKILL)
+        self._run_systemctl("stop")
+        remaining_pid = super().kill(deadline_s)  # stopping a unit may kill only its main process
+        return pid or remaining_pid
+
+    def stop(self, deadline_s: float) -> int | None:
+        """Stop the unit, even if it is paused. Return the first pid, or None if no process was running."""
+        self.record_intended_exit()
+        pid = self.signal(signal.SIGCONT)
+        self._run_systemctl("stop")
+        return pid
+
+    def _exit_statuses(self) -> Iterable[tuple[int, int]]:
+        """Return at most one exit: systemd remembers only that of the latest main process."""
+        pid, code, status = (int(self._read_property(f"ExecMain{name}") or 0) for name in ("PID", "Code", "Status"))
+        return [(pid, status if code == _CLD_EXITED else -status)] if code else []
+
+    def _read_property(self, name: str) -> str:
+        """Return a property of the unit, as printed by `systemctl show`."""
+        return self._run_systemctl("show", f"--property={name}", "--value")
+
+    def _run_systemctl(self, verb: str, *options: str) -> str:
+        """Run `systemctl <verb>` on the unit and return its output. Raises `ProcessError` on failure or timeout."""
+        command = ["systemctl", verb, *options, self._unit]
+        try:
+            result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_S, check=False)
+        except subprocess.TimeoutExpired as error:
+            raise ProcessError(f"{' '.join(command)} did not finish within {_DEADLINE_S:.0f} s") from error
+        if result.returncode:
+            raise ProcessError(f"{' '.join(command)}: {' '.join(result.stderr.split())}")
+        return result.stdout.strip()

@@ -1,0 +1,1 @@
+"""The gate: decide whether a campaign passes, given its baseline and earlier campaigns."""

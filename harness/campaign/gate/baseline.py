@@ -1,0 +1,213 @@
+"""The baseline: a file of known, accepted failures, and the rules that match failures against it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness import untrusted
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.signature import Signature, is_recovery_failure_of_crash
+from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.legacy import Spellings
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.untrusted import BadRecord, Integer
+from splitbrain.harness.version import VERSION
+
+SCHEMA = 1
+
+_UNDERSCORE_INSENSITIVE_SYSTEMS = frozenset({"raft"})
+"""Frozen for existing files: the systems for which a scope treats `snapshot_entries` and `snapshot-entries` as equal.
+
+Stored baselines and rows contain the tuning as the user typed it, and do not record that the system accepts both forms.
+Dropping the rule would reject failures that they accept, and applying it to all systems would accept additional ones.
+"""
+
+
+class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The configuration in which a failure is accepted.
+
+    The other axes of a cell, such as its faults, are not part of the scope: they only affect how likely a bug is to
+    appear.
+    """
+
+    system: str
+    workload: str | None
+    tuning: str | None = None
+    mutant: str | None = None
+
+    @classmethod
+    def from_cell(cls, cell: Cell) -> Scope:
+        return cls(cell.system, cell.workload, cell.tuning, cell.mutant).normalize()
+
+    def normalize(self) -> Scope:
+        """Return the scope in canonical form, with sorted settings and normalized paths."""
+        tuning = ",".join(sorted(self._parse_tuning())) or None
+        return Scope(
+            _normalize_path(self.system), self.workload and _normalize_path(self.workload), tuning, self.mutant
+        )
+
+    def includes(self, cell: Cell, spellings: Spellings) -> bool:
+        """Return whether the scope selects the same system, workload, tuning and mutant as a run of `cell`."""
+        scope, tested = self.normalize(), Scope.from_cell(cell)
+        return (
+            scope.system in (tested.system, *map(_normalize_path, spellings.systems))
+            and scope.workload in (tested.workload, *(name and _normalize_path(name) for name in spellings.workloads))
+            and (scope._parse_tuning() ^ tested._parse_tuning()) <= set(spellings.default_tuning)
+            and scope.mutant == tested.mutant
+        )
+
+    def _parse_tuning(self) -> set[str]:
+        """Return the tuning as a set of `name=value` strings. The last value of a repeated name wins."""
+        tuning = self.tuning or ""
+        if self.system in _UNDERSCORE_INSENSITIVE_SYSTEMS:
+            tuning = tuning.replace("_", "-")
+        return set({part.partition("=")[0]: part for part in tuning.split(",") if part}.values())
+
+    def __str__(self) -> str:
+        return " ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(self).items() if value)
+
+
+def _normalize_path(name: str) -> str:
+    """Make a path inside the working directory relative, so that it is the same in every checkout."""
+    return os.path.normpath(name.removeprefix(os.getcwd() + os.sep)) if os.sep in name else name
+
+
+class AcceptedFailure(msgspec.Struct, frozen=True):
+    """A known failure. `note` is free text, such as an issue number.
+
+    Entries written by earlier releases have no `scope`. They apply to every run, and their signature is a legacy
+    signature. `legacy` marks an entry that has a scope but whose signature was taken from a run of such a release.
+    """
+
+    signature: Signature
+    note: str = ""
+    scope: Scope | None = None
+    legacy: bool = False
+
+    @property
+    def is_legacy(self) -> bool:
+        """Whether the entry was written by an earlier release: it is marked as legacy, or has no scope."""
+        return self.legacy or self.scope is None
+
+    def applies_to(self, row: Row) -> bool:
+        """Return whether the entry's scope includes the run. An entry without a scope applies to every run."""
+        return self.scope is None or self.scope.includes(row.cell, row.spellings)
+
+    def __str__(self) -> str:
+        return f"{self.signature} in {self.scope}" if self.scope else str(self.signature)
+
+
+class Baseline(msgspec.Struct, frozen=True):
+    """The content of a baseline file. `baseline` is the schema version, and distinguishes the file from other JSON.
+
+    `every_check` is true if the file lists every failed check of a run. Older files list only the first, whose entry
+    then also accepts the others.
+    """
+
+    baseline: Integer
+    failures: Sequence[AcceptedFailure] = ()
+    version: str = VERSION
+    every_check: bool = False
+
+    def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
+        """Return the entries that accept the failure of `row` with this signature.
+
+        A legacy signature accepts every violation that its check found, because earlier releases stopped at the first.
+        Unless `every_check` is set, the run's first legacy signature also accepts the failures of its other checks.
+        Earlier releases reported a crash only as a failure to recover from it, so that also accepts the crash.
+        """
+        if signature is None:
+            return []
+        legacy = row.legacy_signatures or [failure for failure in row.failures if failure is not None]
+        covering = (
+            [legacy_signature for legacy_signature in legacy if legacy_signature.checker == signature.checker]
+            if self.every_check
+            else sorted(legacy, key=lambda first: first.checker == "exits")[:1]  # it used to come after the others
+        )
+        recovery = [failure for failure in row.failures if failure and is_recovery_failure_of_crash(failure, signature)]
+        inherited = [entry for failure in recovery for entry in self.find(row, failure)]
+        return [
+            entry
+            for entry in self.failures
+            if (
+                entry.signature == signature
+                or (entry.is_legacy and entry.signature in covering)
+                or is_recovery_failure_of_crash(entry.signature, signature)
+                or entry in inherited
+            )
+            and entry.applies_to(row)
+        ]
+
+    def accepts(self, row: Row, signature: Signature | None) -> bool:
+        """Return whether any entry accepts the failure of `row` with this signature."""
+        return bool(self.find(row, signature))
+
+    def accepts_exactly(self, row: Row) -> bool:
+        """Return whether every failure of the run has its own entry, without relying on a legacy signature."""
+        return all(any(not entry.is_legacy for entry in self.find(row, failure)) for failure in row.failures)
+
+    def find_unused(self, rows: Sequence[Row]) -> list[AcceptedFailure]:
+        """Return the entries that match no failure in `rows`, except entries whose scope was not tested."""
+        used = {entry for row in rows for failure in row.failures for entry in self.find(row, failure)}
+        distinct = {(row.cell, row.spellings): row for row in rows}.values()
+        tested = [entry for entry in self.failures if entry.scope is None or any(map(entry.applies_to, distinct))]
+        return sorted(set(tested) - used, key=_build_sort_key)
+
+
+EMPTY_BASELINE = Baseline(SCHEMA, every_check=True)
+
+
+def read_baseline(path: Path) -> Baseline:
+    """Read a baseline file. Raises `UsageError` if it is unreadable, malformed or of another schema."""
+    hint = "create one with splitbrain gate --write-baseline"
+    try:
+        content = untrusted.read(path, follow=True)
+    except BadRecord as error:
+        raise UsageError(f"--baseline {error}; {hint}") from None
+    try:
+        baseline = untrusted.decode(path, content, Baseline)
+    except BadRecord as error:
+        raise UsageError(f"--baseline {path}: not a baseline ({error.reason}); {hint}") from None
+    if baseline.baseline != SCHEMA:
+        raise UsageError(
+            f"--baseline {path}: written by splitbrain {short(baseline.version)} with schema {baseline.baseline}; "
+            f"this version reads schema {SCHEMA}"
+        )
+    return baseline
+
+
+def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_BASELINE) -> Baseline:
+    """Write and return a baseline that accepts the failures of `rows` and the entries of `previous`.
+
+    A legacy entry that matches a run is replaced by that run's failures, which inherit its note. Raises `UsageError` if
+    the file is not writable.
+    """
+    added: list[AcceptedFailure] = []
+    replaced: set[AcceptedFailure] = set()
+    for row in rows:
+        for signature in filter(None, row.failures):
+            matches = previous.find(row, signature)
+            if all(entry.is_legacy for entry in matches):
+                note = next((entry.note for entry in matches if entry.note), "")
+                added.append(
+                    AcceptedFailure(signature, note, Scope.from_cell(row.cell), legacy=not row.legacy_signatures)
+                )
+            replaced.update(entry for entry in matches if entry.is_legacy)
+    unchanged = [entry for entry in previous.failures if entry not in replaced]
+    distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *unchanged]}
+    baseline = Baseline(SCHEMA, sorted(distinct.values(), key=_build_sort_key), every_check=True)
+    try:
+        save(path, baseline)
+    except EnvironmentFailure as failure:
+        raise UsageError(f"--write-baseline {path}: {failure}; name a writable file") from None
+    return baseline
+
+
+def _build_sort_key(entry: AcceptedFailure) -> tuple[Signature, str, bool]:
+    return entry.signature, str(entry.scope), entry.legacy

@@ -1,0 +1,360 @@
+"""The gate: decide from a campaign's rows whether it passes, and compute an upper bound on its failure rate.
+
+A check is `invalid` if a measurement violates a requirement, and `unknown` if there is too little evidence. The gate
+passes only if every check is `valid`. This module does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+import msgspec
+
+from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, AcceptedFailure, Baseline
+from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
+from splitbrain.harness.campaign.plan.schema import Coverage, Gate
+from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
+from splitbrain.harness.environments import ENVIRONMENTS
+from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.failure_rate import runs_needed, upper_bound
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.option import NONE, parse_nemesis
+from splitbrain.harness.nemesis.selection import missing_capabilities, select_layers
+from splitbrain.harness.options import OPTIONS
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
+
+
+class PlannedRuns(msgspec.Struct, frozen=True):
+    """The plan that the rows are compared with. `missing` lists runs that are absent, unreadable or contradictory.
+
+    `finished` is true if the campaign ran all its jobs or used up its budget. `began` is in seconds since the epoch,
+    and `shard` is (index, count).
+    """
+
+    cells: Sequence[Cell]
+    runs: int
+    finished: bool = True
+    missing: Sequence[str] = ()
+    began: float | None = None
+    shard: tuple[int, int] = (1, 1)
+
+
+class Finding(msgspec.Struct, frozen=True):
+    """The result of one check of the gate."""
+
+    check: str
+    verdict: Verdict
+    reason: str
+
+
+class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a gate. The failure rate is below `bound` with `confidence`, and `statement` says so in words.
+
+    `versions` counts runs by version, for each tested system and for splitbrain. `unused` lists the baseline entries
+    that matched no run, and `gone` lists their signatures. `notices` do not affect the verdict.
+    """
+
+    verdict: Verdict
+    statement: str
+    bound: float
+    confidence: float
+    planned: int | None
+    conclusive: int
+    new_failures: int
+    counts: Mapping[str, int]
+    failures: Sequence[FailureGroup]
+    findings: Sequence[Finding]
+    began: float | None = None
+    shard: tuple[int, int] = (1, 1)
+    versions: Mapping[str, Mapping[str, int]] = {}
+    gone: Sequence[Signature] = ()
+    unused: Sequence[AcceptedFailure] = ()
+    notices: Sequence[str] = ()
+
+    @property
+    def passed(self) -> bool:
+        return self.verdict is Verdict.VALID
+
+
+def evaluate_gate(
+    rows: Sequence[Row],
+    gate: Gate,
+    baseline: Baseline = EMPTY_BASELINE,
+    planned: PlannedRuns | None = None,
+) -> GateDecision:
+    """Apply all checks of the gate to the finished runs in `rows`.
+
+    Without `planned`, only the cells that occur in `rows` are required to have a conclusive run.
+    """
+    counted = [row for row in rows if row.verdict in FINISHED_OUTCOMES]
+    failures = group_failures(counted, baseline.accepts)
+    conclusive = [row for row in counted if row.verdict.conclusive]
+    invalid = [row for row in counted if row.verdict is Outcome.INVALID]
+    known = [row for row in invalid if all(baseline.accepts(row, failure) for failure in row.failures)]
+    new_failures = len(invalid) - len(known)
+    # A run with known failures counts as a trial only if no new failure can be hidden behind the known ones.
+    trials = len(conclusive) - sum(not (row.is_fully_checked and baseline.accepts_exactly(row)) for row in known)
+    partial = [row.run for row in known if row.legacy_signatures and not row.is_fully_checked]
+    notice = f"runs with accepted failures were not fully checked, and may hide new ones: {join_truncated(partial)}"
+    unused = baseline.find_unused(counted)
+    bound = upper_bound(new_failures, trials, gate.confidence)
+    versions = _count_versions(counted)
+    findings = [
+        *_check_runs(len(counted), planned),
+        *_check_versions(versions),
+        *_check_cells(conclusive, planned.cells if planned else [row.cell for row in counted]),
+        _check_failures(failures, len(known), trials),
+        *_check_lost_violations(counted),
+        *_check_rate(new_failures, trials, bound, gate),
+        *_check_inconclusive_rates(counted, gate),
+        *_check_coverage(counted, gate.coverage),
+        *(_check_threshold(parse_threshold(text), conclusive) for text in gate.thresholds),
+    ]
+    return GateDecision(
+        verdict=merge(finding.verdict for finding in findings),
+        statement=_describe_failure_rate(new_failures, trials, bound, gate.confidence),
+        bound=bound,
+        confidence=gate.confidence,
+        planned=planned.runs if planned else None,
+        conclusive=len(conclusive),
+        new_failures=new_failures,
+        counts=count_outcomes(counted),
+        failures=failures,
+        findings=findings,
+        began=planned.began if planned else None,
+        shard=planned.shard if planned else (1, 1),
+        versions=versions,
+        gone=sorted({entry.signature for entry in unused}),
+        unused=unused,
+        notices=[notice] if partial else [],
+    )
+
+
+def list_required_faults(cell: Cell) -> Sequence[str]:
+    """Return the faults that the runs of a cell must cover: the named ones, and for `all` those the environment
+    supports.
+
+    Faults that are impossible for the system or for a single node are not required. A fault that is unavailable only on
+    a particular machine is still required.
+    """
+    available = ENVIRONMENTS[cell.env].capabilities if cell.env in ENVIRONMENTS else frozenset(Capability)
+    system = SYSTEMS.get(cell.system, System)  # never imports user code
+    try:
+        specs = parse_nemesis(cell.nemesis or NONE, interval_s=1.0, custom=None)
+    except UsageError:  # the row does not come from a validated plan
+        return []
+    is_default = cell.nemesis == OPTIONS["nemesis"].default  # its faults count as named, but ask for no layer
+    lacks = missing_capabilities(system, cell.clock, () if is_default else select_layers(system, cell.clock, specs))
+    specs = tuple(spec for spec in specs if cell.nodes != 1 or not fault_type(spec.name).needs_peers)
+    # a trigger may never fire
+    specs = tuple(spec for spec in specs if spec.named or not fault_type(spec.name).is_triggered)
+    needs = {spec.name: frozenset(fault_type(spec.name).capabilities().values()) - lacks for spec in specs}
+    return [spec.name for spec in specs if needs[spec.name] and (spec.named or available & needs[spec.name])]
+
+
+def join_truncated(messages: Sequence[str], limit: int = 5) -> str:
+    """Join the first `limit` messages into one line, followed by the number of omitted messages."""
+    more = f"; and {len(messages) - limit} more" if len(messages) > limit else ""
+    return "; ".join(short(sentence) for sentence in messages[:limit]) + more
+
+
+def format_percent(rate: float) -> str:
+    """Return a share as a percentage, such as `0.99 %`."""
+    return f"{100 * rate:.3g} %" if rate < 0.001 else f"{100 * rate:.2f} %"
+
+
+def _describe_failure_rate(new_failures: int, trials: int, bound: float, confidence: float) -> str:
+    """Return a sentence that states the upper bound on the failure rate, or why there is none."""
+    if trials == 0:
+        return "the failure rate is unknown: no conclusive run apart from known failures"
+    if new_failures == trials:
+        return "there is no upper bound on the failure rate: every conclusive run failed"
+    limit = format_percent(bound)
+    return f"the failure rate is below {limit} with {100 * confidence:g} % confidence ({new_failures} of {trials})"
+
+
+def _check_runs(finished_runs: int, planned: PlannedRuns | None) -> list[Finding]:
+    """Return a finding on the number of runs: unknown if runs are missing or surplus, or the campaign is unfinished.
+
+    The finding is valid if a budget ended the campaign early. There is none if all planned runs were made, or if
+    `planned` is None.
+    """
+    if planned is None or (finished_runs == planned.runs and planned.finished and not planned.missing):
+        return []
+    progress = f"{finished_runs} of {planned.runs} planned runs were made"
+    if planned.missing:
+        reason = (
+            f"{finished_runs} of {planned.runs} planned runs are readable; missing: {join_truncated(planned.missing)}"
+        )
+    elif finished_runs > planned.runs:
+        reason = f"{finished_runs} runs were made, but only {planned.runs} were planned"
+    elif not planned.finished:
+        reason = f"{progress}; the campaign has not ended: wait, or continue it with --resume"
+    else:
+        return [Finding("runs", Verdict.VALID, progress)]
+    return [Finding("runs", Verdict.UNKNOWN, reason)]
+
+
+def _count_versions(rows: Sequence[Row]) -> dict[str, dict[str, int]]:
+    """Return the number of runs by version, for each system and for splitbrain."""
+    counters: dict[str, Counter[str]] = {}
+    for row in rows:
+        counters.setdefault(row.cell.system, Counter())[row.system_version] += 1
+    counters["splitbrain"] = Counter(row.version for row in rows)
+    return {name: {version: count for version, count in counts.items() if version} for name, counts in counters.items()}
+
+
+def _check_versions(versions: Mapping[str, Mapping[str, int]]) -> list[Finding]:
+    """Return an unknown finding for each system, or splitbrain itself, that was run in several versions.
+
+    Evidence that is split across versions proves none of them.
+    """
+    mixed = {name: counts for name, counts in versions.items() if len(counts) > 1}
+    return [
+        Finding("versions", Verdict.UNKNOWN, f"runs of several versions of {name}: {_format_version_counts(counts)}")
+        for name, counts in mixed.items()
+    ]
+
+
+def _format_version_counts(counts: Mapping[str, int]) -> str:
+    return ", ".join(f"{version} ({count} {'run' if count == 1 else 'runs'})" for version, count in counts.items())
+
+
+def _check_cells(conclusive: Iterable[Row], cells: Iterable[Cell]) -> list[Finding]:
+    """Return one unknown finding if any cell has no conclusive run, else an empty list."""
+    planned, covered = dict.fromkeys(cells), {row.cell for row in conclusive}
+    if absent := [cell for cell in planned if cell not in covered]:
+        reason = f"no conclusive run in {len(absent)} of {len(planned)} cells, such as {absent[0]}"
+        return [Finding("cells", Verdict.UNKNOWN, reason)]
+    return []
+
+
+def _check_failures(failures: Sequence[FailureGroup], known_runs: int, trials: int) -> Finding:
+    """Return an invalid finding if any failure is not in the baseline, unknown if `trials` is 0, else valid."""
+    new = [failure for failure in failures if not failure.known]
+    known = [failure for failure in failures if failure.known]
+    accepted = f"{known_runs} known failures ({len(known)} in the baseline)" if known else ""
+    if new:
+        groups = "; ".join(f"{failure.count} x {failure.title}" for failure in new[:5])
+        more = f" and {len(new) - 5} more kinds" if len(new) > 5 else ""
+        return Finding("failures", Verdict.INVALID, f"{groups}{more}" + (f"; also {accepted}" if accepted else ""))
+    if trials == 0:
+        reason = f"no other run was conclusive; {accepted}" if accepted else "no run was conclusive"
+        return Finding("failures", Verdict.UNKNOWN, reason)
+    return Finding("failures", Verdict.VALID, f"no new failure; {accepted}" if accepted else "no failure")
+
+
+def _check_lost_violations(rows: Iterable[Row]) -> list[Finding]:
+    """Return one unknown finding if any run crashed and may have lost a violation, else an empty list.
+
+    No share of such crashes is tolerable.
+    """
+    lost = [f"{row.run}: {row.reason}" for row in rows if row.may_hide_failure]
+    return [Finding("results", Verdict.UNKNOWN, join_truncated(lost))] if lost else []
+
+
+def _check_rate(new_failures: int, trials: int, bound: float, gate: Gate) -> list[Finding]:
+    """Return one finding: valid if `bound`, the upper bound on the failure rate, is at most `gate.max_rate`.
+
+    Otherwise the finding is unknown, and says how many more runs are needed. Without `max_rate`, the list is empty.
+    """
+    if gate.max_rate is None:
+        return []
+    limit = format_percent(gate.max_rate)
+    if bound <= gate.max_rate:
+        return [Finding("failure rate", Verdict.VALID, f"at most {format_percent(bound)}; the limit is {limit}")]
+    extra_runs = runs_needed(new_failures, gate.max_rate, gate.confidence) - trials
+    reason = (
+        f"may be up to {format_percent(bound)}; the limit is {limit}, "
+        f"which takes {extra_runs} more runs without a failure"
+    )
+    return [Finding("failure rate", Verdict.UNKNOWN, reason)]
+
+
+def _check_inconclusive_rates(rows: Sequence[Row], gate: Gate) -> list[Finding]:
+    """Return a finding each for the shares of unknown (including crashed) and of inconclusive runs.
+
+    A finding is valid if the share is within the gate's limit, else unknown.
+    """
+    counts = count_outcomes(rows)
+    kinds = {
+        "unknown": (counts["unknown"] + counts["crash"], gate.max_unknown),
+        "inconclusive": (counts["inconclusive"], gate.max_inconclusive),
+    }
+    findings = []
+    for kind, (count, limit) in kinds.items():
+        share = count / len(rows) if rows else 0.0
+        verdict = Verdict.VALID if share <= limit else Verdict.UNKNOWN
+        findings.append(Finding(kind, verdict, f"{count} of {len(rows)} runs; the limit is {format_percent(limit)}"))
+    return findings
+
+
+def _count_answered_operations(row: Row) -> int:
+    """Return the number of operations that the system answered. Unanswered calls do not count as coverage."""
+    share = row.statistics.availability if row.statistics is not None else None
+    return row.operations.get("ok", 0) if share is None else round(share * row.operations.get("total", 0))
+
+
+def _check_coverage(rows: Sequence[Row], required: Coverage) -> list[Finding]:
+    """Return a finding for each coverage requirement that is set: valid if it is met, else unknown.
+
+    Faults are counted per cell, and everything else over the whole campaign.
+    """
+    findings = [_check_faults(rows, required.faults)] if required.faults else []
+    totals = {
+        "operations": (sum(map(_count_answered_operations, rows)), required.operations),
+        "leader changes": (sum(row.leader_changes or 0 for row in rows), required.leader_changes),
+        "minority leader cuts": (sum(row.minority_leader_cuts for row in rows), required.minority_leader_cuts),
+        "majority leader cuts": (sum(row.majority_leader_cuts for row in rows), required.majority_leader_cuts),
+    }
+    for name, (count, minimum) in totals.items():
+        if minimum:
+            verdict = Verdict.VALID if count >= minimum else Verdict.UNKNOWN
+            findings.append(Finding(f"coverage of {name}", verdict, f"{count}; at least {minimum} required"))
+    return findings
+
+
+def _check_faults(rows: Sequence[Row], minimum: int) -> Finding:
+    """Return a valid finding if every cell has `minimum` proven faults of each required kind, else an unknown one."""
+    by_cell: dict[Cell, list[Row]] = {}
+    for row in rows:
+        by_cell.setdefault(row.cell, []).append(row)
+    missing = []
+    for cell, group in by_cell.items():
+        for kind in list_required_faults(cell):
+            count = sum(row.faults.get(kind, 0) for row in group)
+            if count < minimum:
+                missing.append(f"{kind} {count} times in {cell}")
+    if missing:
+        reason = f"fewer than {minimum} proven faults: {'; '.join(missing[:5])}"
+        return Finding("coverage of faults", Verdict.UNKNOWN, reason)
+    return Finding("coverage of faults", Verdict.VALID, f"at least {minimum} of each kind in every cell")
+
+
+def _check_threshold(threshold: Threshold, rows: Sequence[Row]) -> Finding:
+    """Return an invalid finding if any run exceeds the threshold, and a valid one if all runs meet it.
+
+    The finding is unknown instead if the threshold applies to no run, or if one of its runs lacks the measurement.
+    """
+    rows = [row for row in rows if threshold.applies_to(row)]
+    measured = [row for row in rows if threshold.measure(row) is not None]
+    if not rows:
+        return Finding(threshold.text, Verdict.UNKNOWN, "applies to no conclusive run")
+    if len(measured) < len(rows):
+        example = next(row.run for row in rows if threshold.measure(row) is None)
+        reason = f"not measured in {len(rows) - len(measured)} of {len(rows)} runs, such as {example}"
+        return Finding(threshold.text, Verdict.UNKNOWN, reason)
+    worst = threshold.find_worst(measured)
+    violations = sum(not threshold.is_met_by(row) for row in measured)
+    reason = f"the worst is {threshold.format(worst)}, in {worst.run}"
+    if violations:
+        return Finding(threshold.text, Verdict.INVALID, f"exceeded in {violations} of {len(rows)} runs; {reason}")
+    return Finding(threshold.text, Verdict.VALID, reason)

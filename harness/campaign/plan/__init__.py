@@ -1,0 +1,1 @@
+"""The plan of a campaign: its schema, and its expansion into jobs."""

@@ -1,0 +1,1 @@
+"""Pools that execute the runs of a campaign."""

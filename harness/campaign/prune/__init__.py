@@ -1,0 +1,1 @@
+"""Delete the files and runs that a store need not keep."""

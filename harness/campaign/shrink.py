@@ -1,0 +1,133 @@
+"""Shrink the first run of each new kind of failure, after a campaign has finished its runs.
+
+`splitbrain shrink` does the work in a subprocess. Shrinking never changes a row or a verdict.
+"""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from splitbrain.harness.campaign.audit import audit_campaign
+from splitbrain.harness.campaign.directory import CampaignDirectory, remove_draft
+from splitbrain.harness.campaign.gate.baseline import Baseline
+from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
+from splitbrain.harness.campaign.plan.schema import Plan
+from splitbrain.harness.campaign.pools.local import ChildProcesses, terminate_process
+from splitbrain.harness.campaign.prune import files
+from splitbrain.harness.options import to_arguments
+from splitbrain.harness.replay.command import sensitive_settings, user_code_flags
+from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
+from splitbrain.harness.store import Say
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.run import read_json
+from splitbrain.harness.systems.builtin.raft import Raft
+from splitbrain.harness.untrusted import require_inside
+
+_MIN_BUDGET_S = 1.0
+"""With a smaller budget, a failure is hardly ever reproduced."""
+
+_MAX_WALL_TO_CPU_RATIO = 30
+"""How much longer than its CPU time shrinking may take on a busy machine."""
+
+
+def shrink_failures(campaign: CampaignDirectory, plan: Plan, baseline: Baseline, say: Say) -> None:
+    """Shrink new failures within the plan's budgets: one for the simulator, and one for real nodes."""
+    for is_simulated, budget_s in ((True, plan.shrink.budget_s), (False, plan.shrink.wall_s)):
+        if budget_s:
+            _shrink_in_turn(campaign, _find_shrinkable_failures(campaign, baseline, is_simulated), budget_s, plan, say)
+
+
+def _shrink_in_turn(
+    campaign: CampaignDirectory, failures: Sequence[FailureGroup], remaining_s: float, plan: Plan, say: Say
+) -> None:
+    """Shrink the failures, most frequent first. Each may use half of the remaining budget, and the last all of it."""
+    for index, failure in enumerate(failures):
+        if index and remaining_s < _MIN_BUDGET_S:
+            say(f"the budget for shrinking is spent: {len(failures) - index} of {len(failures)} were not shrunk")
+            return
+        budget_s = remaining_s if failure is failures[-1] else min(remaining_s, max(remaining_s / 2, _MIN_BUDGET_S))
+        say(f"shrinking {failure.title}")
+        remaining_s -= _shrink_run(
+            require_inside(campaign.path, campaign.store / failure.example.run), failure, budget_s, plan, say
+        )
+
+
+def _find_shrinkable_failures(
+    campaign: CampaignDirectory, baseline: Baseline, is_simulated: bool
+) -> list[FailureGroup]:
+    """Return the new failures that have not been shrunk yet, at most one per run.
+
+    Shrinking that is not `is_simulated` needs fresh clusters, which existing machines cannot provide.
+    """
+    audit = audit_campaign(campaign)
+    # A row may refer to user code, and the user has only agreed to run the code in the campaign's own cells.
+    cells = {
+        cell
+        for cell in audit.definition.cells
+        if _is_shrunk_in_simulator(cell) == is_simulated and (is_simulated or cell.hosts is None)
+    }
+    by_run: dict[str, FailureGroup] = {}  # a run has room for one shrunk failure
+    for failure in group_failures((row for row in audit.rows if row.cell in cells), baseline.accepts):
+        if not failure.known and not (campaign.store / failure.example.run / SHRUNK / SUMMARY).exists():
+            by_run.setdefault(failure.example.run, failure)
+    return list(by_run.values())
+
+
+def _is_shrunk_in_simulator(cell: Cell) -> bool:
+    return cell.system == Raft.name or cell.env == "sim"
+
+
+def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: Say) -> float:
+    """Shrink one run into its `SHRUNK` subdirectory, replacing any earlier attempt.
+
+    Return the part of the budget that it took, or all of `budget_s` if there is no shrunk run.
+    """
+    shrunk_directory, cell = run / SHRUNK, failure.example.cell
+    _delete_shrunk(shrunk_directory)
+    arguments = ["shrink", str(run), "--directory", str(shrunk_directory)]
+    arguments += ["--signature", str(failure.signature)] if failure.signature else []
+    arguments += shlex.split(" ".join(user_code_flags(cell.system, cell.workload or "")))
+    if _is_shrunk_in_simulator(cell):
+        arguments += ["--budget", str(budget_s)]
+        timeout_s, where = budget_s * _MAX_WALL_TO_CPU_RATIO + 60, "in the simulator"
+    else:
+        arguments += ["--wall", str(budget_s), *to_arguments(sensitive_settings(cell))]
+        timeout_s, where = budget_s + plan.choose_run_wall_s(0), "on fresh clusters"  # its last run may begin late
+    last_line = _run_splitbrain(arguments, timeout_s, plan.limits.memory_mb)
+    summary = read_json(shrunk_directory / SUMMARY, Summary)
+    if summary is None or summary.after is None:
+        _delete_shrunk(shrunk_directory)
+        is_error = last_line.startswith("splitbrain: ")
+        say(f"not shrunk: {last_line if is_error else f'not found again {where} within {budget_s:.3g} s'}")
+        return budget_s
+    say(f"shrunk: {summary.before.format_change(summary.after)}: {shrunk_directory}")
+    return summary.wall_s or summary.cpu_s
+
+
+def _delete_shrunk(directory: Path) -> None:
+    """Delete the generated files of an earlier attempt at shrinking, and keep the user's files."""
+    if directory.is_dir() and not directory.is_symlink():
+        files.delete(files.append_directory_if_emptied(directory, files.list_run_files(directory)))
+    else:
+        remove_draft(directory)
+
+
+def _run_splitbrain(arguments: Sequence[str], wall_s: float, memory_mb: int) -> str:
+    """Run `splitbrain`, and return the last line of its standard error.
+
+    After `wall_s`, the process gets SIGTERM, on which `splitbrain shrink` saves its progress and exits.
+    """
+    children = ChildProcesses()
+    with tempfile.NamedTemporaryFile() as output:
+        process = children.start(arguments, memory_mb, Path(output.name))
+        assert process is not None
+        try:
+            process.wait_for_exit(wall_s)
+        finally:
+            terminate_process(process)
+            children.reap(process)
+            children.stop()
+        return Path(output.name).read_text(errors="replace").strip().rpartition("\n")[2]

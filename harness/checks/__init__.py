@@ -1,0 +1,1 @@
+"""The checks of a finished run. `judge` combines them into its verdict."""

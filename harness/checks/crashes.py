@@ -1,0 +1,127 @@
+"""Decide which exits of nodes fail a run, and report all of them with the last lines of their logs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.exits import Exit, ExitPolicy
+from splitbrain.harness.checks.liveness import crash_violation
+from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.escape import short
+from splitbrain.harness.signature import format_crash_rule
+
+_CAUSE_PATTERNS = (r"(?i)\bpanic", r"(?i)assert|invariant|terminate called", r"(?i)\bfatal\b|got signal|sanitizer")
+"""What programs print when they crash, most telling first. The last line is often part of a stack trace."""
+_MAX_LINE_LENGTH = 500
+_LINES_BEFORE_CAUSE = 2
+_MAX_QUOTED_LINES = 10
+_MAX_QUOTED_EXITS = 5
+
+
+class ExitRow(msgspec.Struct, frozen=True, kw_only=True):
+    """An exit that no fault explains, as stored in `results.json`. `time` is in seconds since the start of the run.
+
+    `status` is 128 plus the signal's number if a signal ended the process.
+    """
+
+    node: str
+    role: str | None = None
+    time: float
+    status: int
+    signal: str | None = None
+    is_failure: bool
+    last_lines: Sequence[str] = ()
+
+
+def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
+    """Return a row for each exit."""
+    return [
+        ExitRow(
+            node=node_exit.node,
+            role=node_exit.ending.role,
+            time=node_exit.latest_ns / 1e9,
+            status=node_exit.ending.code,
+            signal=node_exit.ending.signal or node_exit.crash_signal,
+            is_failure=policy.is_failure(node_exit),
+            last_lines=[short(line, _MAX_LINE_LENGTH) for line in node_exit.last_lines],
+        )
+        for node_exit in exits
+    ]
+
+
+def check_exits(
+    exits: Sequence[Exit], policy: ExitPolicy, fatal_patterns: Sequence[str] = (), doubtful: Sequence[Exit] = ()
+) -> Check:
+    """Check that no node crashed, given the exits that no fault explains. The detail quotes their logs.
+
+    If every exit is a failure, one with an outside cause makes the verdict unknown. So do the `doubtful` crashes, which
+    an earlier corruption of the disk may explain.
+    """
+    patterns = (*fatal_patterns, *_CAUSE_PATTERNS)
+    detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), patterns)
+    crashes = [
+        _build_signal_failure(node_exit, patterns)
+        if policy.is_fatal_signal(node_exit)
+        else Failure(str(node_exit), "", crash_violation(node_exit))
+        for node_exit in exits
+        if policy.is_failure(node_exit) and node_exit not in doubtful
+    ]
+    if crashes:
+        return msgspec.structs.replace(failed_check(crashes), detail=detail)
+    if doubtful:
+        return Check(Verdict.UNKNOWN, f"{_describe_exit(doubtful[0])}, but its data may still be corrupted", detail)
+    if external := policy.find_external(exits):
+        return Check(Verdict.UNKNOWN, str(external[0]), detail)
+    if not exits:
+        return Check(Verdict.VALID, "no node crashed")
+    more = f" (and {len(exits) - 1} more)" if len(exits) > 1 else ""
+    why = "the adapter expects that" if policy.is_expected(exits[0]) else "that matters only if recovery fails"
+    return Check(Verdict.VALID, f"{_describe_exit(exits[0])}{more}; {why}", detail)
+
+
+def _build_signal_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
+    """Return the failure for a crash signal. Log lines vary too much to be part of its signature."""
+    lines = crash.last_lines
+    output = f": {short(lines[_find_cause(lines, patterns)], _MAX_LINE_LENGTH)}" if lines else "; it printed nothing"
+    violation = DescribedViolation(
+        format_crash_rule(str(crash.crash_signal)), crash.ending.role or "", time_ns=crash.latest_ns
+    )
+    return Failure(f"{_describe_exit(crash)}{output}", "", violation)
+
+
+def _describe_exit(node_exit: Exit) -> str:
+    """Return which process exited, how and when."""
+    ending = node_exit.ending
+    who = node_exit.node if node_exit.ending.role is None else f"{node_exit.node} ({node_exit.ending.role})"
+    if node_exit.crash_signal is not None:
+        how = f"crashed with {node_exit.crash_signal} (status {ending.code})"
+    elif ending.signal is not None:
+        how = f"was ended by {ending.signal} (status {ending.code})"
+    else:
+        how = f"exited with status {ending.code}"
+    return f"{who} {how} at about {node_exit.latest_ns / 1e9:.1f} s"
+
+
+def _find_cause(lines: Sequence[str], patterns: Sequence[str]) -> int:
+    """Return the index of the line that most likely says why a process exited; by default, that of the last."""
+    matches = (index for pattern in patterns for index, line in enumerate(lines) if re.search(pattern, line))
+    return next(matches, len(lines) - 1)
+
+
+def _quote_logs(exits: Sequence[Exit], patterns: Sequence[str]) -> str:
+    """Return the first few exits, each with the end of its log, or the part of that around the likely cause."""
+    text = []
+    for node_exit in exits[:_MAX_QUOTED_EXITS]:
+        if lines := node_exit.ending.last_lines:
+            start = max(min(_find_cause(lines, patterns) - _LINES_BEFORE_CAUSE, len(lines) - _MAX_QUOTED_LINES), 0)
+            end = start + _MAX_QUOTED_LINES
+            text.append(f"{_describe_exit(node_exit)}; the end of its log:")
+            text += [f"    {short(line, _MAX_LINE_LENGTH)}" for line in lines[start:end]]
+            text += [f"    ... {len(lines) - end} more lines in results.json"] if end < len(lines) else []
+    if text and len(exits) > _MAX_QUOTED_EXITS:
+        text.append(f"{len(exits) - _MAX_QUOTED_EXITS} more exits are listed in results.json")
+    return "\n".join(text)

@@ -1,0 +1,162 @@
+"""Check the history of a run with its workload's checker, and find every kind of violation on every key."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from splitbrain.checkers.anomalies.signature import legacy_rule
+from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.history import NEMESIS, Event, History
+from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
+from splitbrain.checkers.linearizability.results import drop_partial_key_count, format_invalid_reason
+from splitbrain.checkers.models import ModelError
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.checkers.violation import Violation
+from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, crashed_check, failed_check
+from splitbrain.harness.escape import short
+from splitbrain.harness.signature import Identity, plain_words, without_details
+from splitbrain.harness.store import HISTORY
+from splitbrain.harness.test import Test
+
+
+class _SearchContext(NamedTuple):
+    """The inputs of the search for further violations, which has its own time limit."""
+
+    test: Test
+    meter: Meter
+    fault_times: Sequence[int]
+
+
+def check_history(
+    test: Test, events: Sequence[Event], ends_ns: Sequence[int], on_violation: Callable[[], None]
+) -> Check:
+    """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid.
+
+    The search for further kinds of violation then gets its own time limit. The verdict is unknown if the checker
+    crashes, or if replies do not fit the model. `ends_ns` has the end of each main phase.
+    """
+    try:
+        history = History.of_events(events, HISTORY)
+        result = _run_workload_check(test, history, test.check_limit_s)
+    except ModelError as error:  # replies that do not fit the model
+        return Check(Verdict.UNKNOWN, str(error))
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
+        return crashed_check(error)
+    if result.verdict is not Verdict.INVALID:
+        check = Check(result.verdict, result.reason)
+    else:
+        on_violation()
+        # The end of the main phase counts as well: one read after it is enough to show that a write is lost.
+        fault_times = sorted([*ends_ns, *(event.time for event in events if event.process == NEMESIS)])
+        meter = Meter(Budget(seconds=test.check_limit_s))
+        check = _describe_failures(result, history, _SearchContext(test, meter, fault_times))
+    return check if result.isolation is None else replace(check, isolation=result.isolation)
+
+
+def _run_workload_check(test: Test, history: History, limit_s: float | None) -> Result:
+    """Check the history with the workload's checker. Raises `TypeError` if that returns no `Result`."""
+    result = test.new_workload().check(history, Budget(seconds=limit_s))
+    if not isinstance(result, Result):
+        raise TypeError(f"`check` of {test.workload} returned {short(repr(result))}, which is no Result")
+    return result
+
+
+def _describe_failures(result: Result, history: History, search: _SearchContext) -> Check:
+    """Build the check for an invalid result, with as many distinct failures as can be found in time.
+
+    An exception in the search only marks the check as incomplete.
+    """
+    legacy = None if result.violation is None else Identity(*legacy_rule(result.violation))
+    failures: list[Failure] = []
+    is_complete = True
+    try:
+        for part_failures, is_part_complete in _find_failures(result, history, search):
+            failures += part_failures
+            is_complete &= is_part_complete
+    except (Exception, SystemExit):  # noqa: BLE001 - whatever fails now, the verdict must not be lost
+        is_complete = False
+    return failed_check(failures or [_build_first_failure(result, history)], legacy, is_complete)
+
+
+def _find_failures(result: Result, history: History, search: _SearchContext) -> Iterator[tuple[list[Failure], bool]]:
+    """For each part of the history, yield its failures and whether that list is complete.
+
+    A custom workload may check keys one by one and return at the first violation. It is then run again on the remaining
+    keys.
+    """
+    while result.violation is not None:
+        yield _find_violations(result, search)
+        source = result.violation.source
+        checked_keys = set(source.history.columns.keys if source else ())
+        rest = [index for index, op in enumerate(history) if op.key not in checked_keys]
+        if len(rest) in (0, len(history)):
+            return
+        history = history.part(rest)
+        result = _run_workload_check(search.test, history, search.meter.seconds_left)
+    if result.anomaly is not None:
+        yield _find_anomalies(result, history, search)
+    elif result.verdict is Verdict.INVALID:
+        yield [_build_first_failure(result, history)], False  # the user's own checker does not say where it stopped
+    else:
+        yield [], result.verdict is Verdict.VALID
+
+
+def _find_violations(result: Result, search: _SearchContext) -> tuple[list[Failure], bool]:
+    """Return the linearizability violations on all keys, and whether the search finished."""
+    from splitbrain.checkers.further_violations import find_all_violations  # valid runs do not need it
+
+    (first, *others), is_complete = find_all_violations(result, search.meter, search.fault_times)
+    # A reason that counts only the keys up to the first violation is outdated, now that all have been checked.
+    reason = drop_partial_key_count(result.with_violation(first))
+    return [_to_failure(first, reason), *map(_to_failure, others)], is_complete
+
+
+def _find_anomalies(result: Result, history: History, search: _SearchContext) -> tuple[list[Failure], bool]:
+    """Return the forbidden transaction anomalies and the lost writes, and whether the search finished."""
+    from splitbrain.checkers.lost_writes import find_lost_writes
+
+    isolation = result.isolation
+    assert isolation is not None, "the result is about transactions"
+    forbidden = [anomaly for anomaly in isolation.anomalies if isolation.level in anomaly.rules_out]
+    others = [
+        Failure(f"not {isolation.level}. {anomaly.title}: {anomaly.sentence}.", anomaly.table(), anomaly)
+        for anomaly in forbidden[1:]
+    ]
+    lost, is_complete = find_lost_writes(history, isolation, search.meter, search.fault_times)
+    return [_build_first_failure(result, history), *others, *map(_to_failure, lost)], is_complete
+
+
+def _build_first_failure(result: Result, history: History) -> Failure:
+    """Return the failure that the result reports. If it only has a reason, derive the rule from that text."""
+    if result.anomaly is not None:
+        return Failure(result.reason, result.anomaly.table(), result.anomaly)
+    if result.violation is not None:
+        return _to_failure(result.violation, result.reason)
+    values = {
+        text for op in history for text in _list_value_strings([op.key, op.value, op.result, op.actual, op.process])
+    }
+    rule = plain_words(result.reason, values | {"None", "True", "False"}) or "the workload's check failed"
+    return Failure(result.reason, "", DescribedViolation(rule, legacy_rule=without_details(result.reason)))
+
+
+def _to_failure(violation: Violation, reason: str = "") -> Failure:
+    return Failure(reason or format_invalid_reason(violation), violation.table(), serialize_violation(violation))
+
+
+def _list_value_strings(value: object) -> Iterator[str]:
+    """Yield the strings by which a value, or the items of a collection, may appear unquoted in a message."""
+    if isinstance(value, Mapping):
+        yield from _list_value_strings([*value.items()])
+    elif isinstance(value, list | tuple | frozenset):
+        for item in value:
+            yield from _list_value_strings(item)
+    elif isinstance(value, bytes):
+        yield value.decode(errors="replace")
+    elif value is None:
+        yield "null"
+    elif value is not UNSET and not isinstance(value, int):
+        yield str(value)

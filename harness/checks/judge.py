@@ -1,0 +1,244 @@
+"""Run all checks on a finished run, and combine them into its results: the verdict, the reason and the statistics."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.checks.coverage import (
+    ErrorShare,
+    check_nemesis,
+    check_stats,
+    error_shares,
+    find_last_error,
+    is_timeout_error,
+)
+from splitbrain.harness.checks.crashes import ExitRow, check_exits, exit_rows
+from splitbrain.harness.checks.exits import Exit, find_unexplained_exits, follows_corruption
+from splitbrain.harness.checks.history import check_history
+from splitbrain.harness.checks.invariants import check_raft_invariants
+from splitbrain.harness.checks.logs import check_log_patterns
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
+from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.nemesis.fault import ON
+from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
+from splitbrain.harness.nemesis.selection import is_skipped
+from splitbrain.harness.run.rounds import Round
+from splitbrain.harness.stored_runs.legacy import Spellings
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import HasCaveats
+from splitbrain.harness.test import Test
+
+_ALL_SKIPPED = Check(Verdict.UNKNOWN, "inconclusive: every fault that was requested had to be skipped")
+
+_SAFETY_CHECKS = ("linearizable", "invariants")
+
+
+class Results(msgspec.Struct, frozen=True):
+    """The content of `results.json`.
+
+    `digest` is equal for two simulated runs that behaved identically, and None on real nodes. `lines` has the line
+    count of each checked file, so that a truncated copy is detected. `began_ns` is the time in the history to which
+    scheduled faults and operations are relative. `is_out_of_memory` is that of the check that gave the `reason`.
+    `exits` lists the exits of nodes that no fault explains. `rounds` are those of a scenario. `ended_early` is the time
+    in the history, in seconds, at which `--fail-fast` saw a violation. For simulated programs, `versions` are those of
+    Python and the libraries, and a failure `is_repeatable` if a second run had the same digest.
+    """
+
+    verdict: Verdict
+    reason: str
+    checks: Mapping[str, Check]
+    operations: Mapping[str, int]
+    faults: Sequence[FaultRow]
+    skipped: Mapping[str, str]
+    leader_changes: int | None
+    seed: int
+    version: str
+    command: str
+    digest: str | None = None
+    origin: Origin | None = None
+    system_version: str = ""
+    lines: Mapping[str, int] = {}
+    tested: str = ""
+    errors: Sequence[ErrorShare] = ()
+    began_ns: int | None = None
+    spellings: Spellings = Spellings()
+    is_out_of_memory: bool = False
+    exits: Sequence[ExitRow] = ()
+    rounds: Sequence[Round] | UnsetType = UNSET
+    ended_early: float | UnsetType = UNSET
+    versions: Mapping[str, str] | UnsetType = UNSET
+    is_repeatable: bool | UnsetType = UNSET
+
+    @property
+    def failed_checks(self) -> dict[str, Check]:
+        return {name: check for name, check in self.checks.items() if check.verdict == Verdict.INVALID}
+
+
+def judge(
+    test: Test,
+    observations: RunObservations,
+    events: Sequence[Event],
+    leader_changes: int | None,
+    run: str = "RUN",
+    on_violation: Callable[[], None] = lambda: None,
+) -> Results:
+    """Run all checks and return the results. `run` is the run's directory, for the command that repeats it.
+
+    Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
+    take long.
+    """
+    faults = fault_rows(events)
+    on_violation = on_violation if observations.layer_failure is None else lambda: None
+    exits = find_unexplained_exits(observations.exits or (), recorded_faults(events))
+    cluster_checks = _check_cluster(test, observations, events, exits)
+    if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
+        on_violation()
+    checks = {
+        "linearizable": check_history(test, events, _list_main_phase_ends(test, observations), on_violation),
+        **_check_traces(test, observations),
+        **cluster_checks,
+        "nemesis": _check_requested_faults(test, observations, faults),
+        "stats": check_stats(test, events, observations.blocking),
+    }
+    if any(map(observations.exit_policy.is_fatal_signal, exits)):
+        checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
+    if caveat := _find_caveat(test, events):
+        checks |= {name: _add_caveat(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
+    if observations.layer_failure is not None:
+        checks = _withdraw_violations(checks, observations.layer_failure)
+    checks |= _check_completeness(observations, checks)
+    verdict = merge(check.verdict for check in checks.values())
+    if verdict is Verdict.INVALID:
+        on_violation()
+    operations = count_operations(events)
+    deciding = _find_deciding_check(checks, verdict, observations, events)
+    return Results(
+        verdict=verdict,
+        reason=deciding.reason,
+        is_out_of_memory=deciding.is_out_of_memory,
+        checks=checks,
+        operations=operations,
+        errors=error_shares(events, operations["total"]),
+        tested=test.tested,
+        faults=faults,
+        exits=exit_rows(exits, observations.exit_policy),
+        skipped=observations.skipped,
+        leader_changes=leader_changes,
+        seed=test.seed,
+        version=test.version,
+        command=test.command(run),
+        digest=observations.digest,
+        origin=observations.origin,
+        began_ns=observations.began_ns,
+        system_version=SYSTEMS.version_of(test.system),
+        rounds=observations.rounds or UNSET,
+        ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
+    )
+
+
+def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]:
+    if observations.traces is None:
+        return {}
+    return {"invariants": check_raft_invariants(observations.traces, test.nodes, observations.origin)}
+
+
+def _find_caveat(test: Test, events: Sequence[Event]) -> str | None:
+    """Return the adapter's warning about the first fault that its system is not meant to tolerate, if any."""
+    system = SYSTEMS.find(test.system)
+    if not issubclass(system, HasCaveats):
+        return None
+    tuning = test.settings()
+    caveats = (system.find_caveat(tuning, fault.name, fault.asked) for fault in recorded_faults(events))
+    return next(filter(None, caveats), None)
+
+
+def _add_caveat(check: Check, caveat: str) -> Check:
+    is_invalid = check.verdict is Verdict.INVALID
+    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
+
+
+def _list_main_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:
+    return observations.main_phase_ends_ns or [(observations.began_ns or 0) + int(test.time_limit_s * 1e9)]
+
+
+def _check_completeness(observations: RunObservations, checks: Mapping[str, Check]) -> dict[str, Check]:
+    """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
+    rows, rounds = {}, observations.rounds
+    is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
+    if observations.ended_early_ns is not None and not is_invalid:
+        cause = "the run ended early because of a violation that the complete history does not confirm"
+        rows["stats"] = Check(Verdict.UNKNOWN, f"{cause}; run it again without --fail-fast")
+    elif observations.ended_early_ns is not None:
+        seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
+        rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
+    elif rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
+        cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
+        rows["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {cause}")
+    return rows
+
+
+def _find_deciding_check(
+    checks: Mapping[str, Check], verdict: Verdict, observations: RunObservations, events: Sequence[Event]
+) -> Check:
+    """Return the first check that has the merged verdict, unless another says why the run tested nothing."""
+    first = [checks["nemesis"]] if observations.layer_failure is not None else []
+    if observations.failure is not None:
+        first.append(checks["recovery"])
+    if observations.ended_early_ns is not None:
+        first.append(checks["stats"])
+    has_success = any(event.type == "ok" and event.process != NEMESIS for event in events)
+    if not has_success and is_timeout_error(find_last_error(events)):
+        first.append(checks["stats"])
+    return next(check for check in (*first, *checks.values()) if check.verdict == verdict)
+
+
+def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dict[str, Check]:
+    """Return the checks of a run in which a fault layer failed, and may have caused any violation."""
+    withdrawn = {
+        name: Check(Verdict.UNKNOWN, f"not held against the system: {check.reason}")
+        for name, check in checks.items()
+        if check.verdict is Verdict.INVALID
+    }
+    return {**checks, **withdrawn, "nemesis": Check(Verdict.UNKNOWN, f"inconclusive: {layer_failure}")}
+
+
+def _check_requested_faults(test: Test, observations: RunObservations, faults: Sequence[FaultRow]) -> Check:
+    """Return the row that says whether each fault of the test that is possible here took effect."""
+    names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, observations.skipped)]
+    named = {spec.name for spec in test.nemesis if spec.named}
+    patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
+    return check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED
+
+
+def _check_cluster(
+    test: Test, observations: RunObservations, events: Sequence[Event], exits: Sequence[Exit]
+) -> dict[str, Check]:
+    """Return the rows of recovery, exits, logs and the custom checks. An outside kill leaves recovery untested."""
+    policy, patterns = observations.exit_policy, observations.fatal_log_patterns
+    if observations.interference is None and (external_exits := policy.find_external(exits)):
+        observations = msgspec.structs.replace(observations, interference=str(external_exits[0]))
+    checks = {"recovery": excuse_corruption(check_recovery(test, observations, events), events)}
+    # In an aborted run, seeing no exit does not show that there was none.
+    if observations.exits is not None and (exits or observations.failure is None):
+        faults = recorded_faults(events)
+        doubtful = [ending for ending in exits if policy.is_failure(ending) and follows_corruption(ending, faults)]
+        checks["exits"] = check_exits(exits, policy, patterns, doubtful)
+    if patterns:
+        checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.disk_error_output)
+    return {**checks, **observations.custom_checks}
+
+
+def count_operations(events: Sequence[Event]) -> dict[str, int]:
+    """Return the number of client operations, in total and by completion. Unfinished ones count as `info`."""
+    types = Counter(event.type for event in events if event.process != NEMESIS)
+    ended = types["ok"] + types["fail"]
+    return {"total": types["invoke"], "ok": types["ok"], "fail": types["fail"], "info": types["invoke"] - ended}

@@ -1,0 +1,246 @@
+"""Whether a cluster answered its clients, and the violations of one that did not recover, stalled or crashed.
+
+Their rules are part of signatures, and must never change; see `checks.outcome`.
+
+A stall is a period in which no fault was active, but client operations kept failing.
+
+The final phase cannot detect a cluster that was stuck until the next fault freed it. Reads and updates are examined
+separately, because a leader that commits nothing may still serve reads.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from itertools import takewhile
+
+import msgspec
+
+from splitbrain.checkers.history import NEMESIS, Event, Key
+from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.checks.exits import Exit
+from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
+from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.signature import without_details
+from splitbrain.harness.systems.base import Problem
+from splitbrain.harness.systems.builtin.cas_objects import CONTENDED
+from splitbrain.harness.systems.client import is_answer
+from splitbrain.harness.systems.timeouts import describe_setting
+
+_MAX_COUNTED_GAP_NS = 1_500_000_000
+"""The most that a gap between two failures adds to a stall. Clients may have been idle, or the harness suspended."""
+
+_NON_STALL_ERRORS = (CONTENDED, "session_expired", "unreachable")
+"""Error codes that end a stall. The first two come from the state machine, so the log is advancing. The last comes from
+nodes that are starting.
+"""
+
+_RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
+_MAX_PRINTED_KEYS = 5
+_UNCAUGHT_EXCEPTION = 1
+"""The exit code of Python after an exception that nothing caught."""
+
+_DOWN_AFTER_NS = 1_500_000_000
+_MIN_FAILURES = 10
+
+
+class Stall(msgspec.Struct, frozen=True):
+    """`count` consecutive failures of one kind of operation, "read" or "update". `error` is that of the last."""
+
+    kind: str
+    begin_ns: int
+    end_ns: int
+    count: int
+    error: str
+
+
+def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: float) -> Stall | None:
+    """Return the first fault-free period of `limit_s` in which all updates or all reads failed, or None.
+
+    The time before the first fault is not examined.
+    """
+    completions = [event for event in events if event.process != NEMESIS and event.type != "invoke"]
+    times = [event.time for event in completions]
+    for begin_ns, end_ns in _find_quiet_periods(events):
+        quiet = completions[bisect_left(times, begin_ns) : bisect_left(times, end_ns)]
+        for kind in ("update", "read"):
+            same_kind = [event for event in quiet if (event.f in reads) == (kind == "read")]
+            if failed := _find_failure_streak(same_kind, limit_s):
+                return Stall(kind, failed[0].time, failed[-1].time, len(failed), str(failed[-1].error))
+    return None
+
+
+def _find_quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]]:
+    """Yield the start and end of each period after the first fault in which no fault is active."""
+    healed_ns: float | None = None
+    for fault in recorded_faults(events):
+        if healed_ns is not None and healed_ns < fault.start.invoked_ns:
+            yield healed_ns, fault.start.invoked_ns
+        healed_ns = max(healed_ns or 0, math.inf if fault.ended is None else fault.ended.completed_ns)
+    if healed_ns is not None:
+        yield healed_ns, math.inf
+
+
+def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[Event]:
+    """Return the first sequence of consecutive failures that spans `limit_s`, or an empty list."""
+    failed: list[Event] = []
+    streak_ns = 0
+    for event in completions:
+        if is_answer(event) or str(event.error).endswith(_NON_STALL_ERRORS):
+            failed, streak_ns = [], 0
+            continue
+        streak_ns += min(event.time - failed[-1].time, _MAX_COUNTED_GAP_NS) if failed else 0
+        failed.append(event)
+        if streak_ns >= limit_s * 1e9:
+            return failed
+    return []
+
+
+def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
+    """Return the violation for a cluster that did not become healthy. `last_event` completes "after the last ..."."""
+    rule, joined = f"liveness the cluster was not healthy s after the last {last_event}", Problem.combine([problem])
+    # Waiting longer does not help a node that has exited, and the runner may not have waited for the whole limit.
+    when, hint = ("After", "") if joined.endings else (f"{limit_s:g} s after", f" {_RECOVERY_HINT}")
+    return _build_liveness_violation(
+        f"{rule} {joined.rule}",
+        f"the cluster did not recover. {when} the last {last_event} it was not healthy: {problem}.{hint}",
+        keys,
+        limit_s,
+        problem=str(problem),  # a `Problem` cannot be encoded
+        legacy_rule=f"{rule} {joined.legacy_rule}".strip(),
+    )
+
+
+def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> list[LivenessViolation]:
+    """Return one `unhealthy_violation` for each distinct way in which nodes exited, or a single one if none did.
+
+    If nodes exited, the rule omits the cluster's other problems, since they depend on which and how many nodes exited.
+    """
+    failure = unhealthy_violation(problem, keys, limit_s, last_event)
+    rules = {_format_exit_rule(ending) for ending in Problem.combine([problem]).endings}
+    return [msgspec.structs.replace(failure, rule=rule) for rule in sorted(rules)] or [failure]
+
+
+def _format_exit_rule(ending: ProcessExit) -> str:
+    """Return the signature's rule for a node's exit, such as `a node exited with code 1`, with any exception class."""
+    how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
+    return f"a node {how}{_format_exception_suffix(ending)}"
+
+
+def _format_exception_suffix(ending: ProcessExit) -> str:
+    """Return a space and the exception class named in the node's last log line, or an empty string."""
+    match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
+    return f" {match[0]}" if match else ""
+
+
+def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
+    """Return the violation for a healthy cluster that did not serve these keys in time."""
+    names = ", ".join(map(str, keys[:_MAX_PRINTED_KEYS]))
+    more = f" (and {len(keys) - _MAX_PRINTED_KEYS} more)" if len(keys) > _MAX_PRINTED_KEYS else ""
+    rule = f"liveness keys were not served s after the last {last_event}"
+    return _build_liveness_violation(
+        rule,
+        f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
+        f"{_format_key_count(keys)} not served: {names}{more}. {_RECOVERY_HINT}",
+        keys,
+        limit_s,
+        legacy_rule=f"{rule} {without_details(names)}".strip(),
+    )
+
+
+def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequence[str]) -> LivenessViolation:
+    """Return the violation for keys that were not served while only lasting faults were active."""
+    names = " and ".join(lasting)
+    return _build_liveness_violation(
+        f"liveness keys were not served within s while only {names} was in force",
+        f"the cluster did not serve every key. While only {names} was active, {_format_key_count(keys)} not served for "
+        f"{limit_s:g} s. {_RECOVERY_HINT}",
+        keys,
+        limit_s,
+        lasting=lasting,
+    )
+
+
+def stall_violation(stall: Stall, limit_s: float) -> LivenessViolation:
+    """Return the violation for a stall between two faults, or after the last fault."""
+    violation = _build_liveness_violation(
+        f"liveness no {stall.kind} succeeded while no fault was in force",
+        f"the cluster stalled. No fault was active from {stall.begin_ns / 1e9:.1f} s to {stall.end_ns / 1e9:.1f} s, "
+        f"but none of {stall.count} {stall.kind}s succeeded; last error: {stall.error}.",
+        (),
+        limit_s,
+    )
+    return msgspec.structs.replace(violation, time_ns=stall.end_ns)
+
+
+def crash_violation(crash: Exit) -> DescribedViolation:
+    """Return the violation for a node that exited on its own.
+
+    The rule includes the exit code, unless it is that of an uncaught exception. From the last log line it includes only
+    the exception class.
+    """
+    rule, ending = "a node exited by itself", crash.ending
+    code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
+    legacy_rule = f"{rule} {without_details(ending.words or '')}".strip()
+    return DescribedViolation(
+        f"{rule}{code}{_format_exception_suffix(ending)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule
+    )
+
+
+def _format_key_count(keys: Sequence[Key]) -> str:
+    """Return `1 key was` or `N keys were`."""
+    return "1 key was" if len(keys) == 1 else f"{len(keys)} keys were"
+
+
+def _build_liveness_violation(
+    rule: str,
+    sentence: str,
+    keys: Sequence[Key],
+    limit_s: float,
+    problem: str | None = None,
+    lasting: Sequence[str] = (),
+    legacy_rule: str | None = None,
+) -> LivenessViolation:
+    return LivenessViolation(
+        rule=rule.strip(),
+        sentence=sentence,
+        limit_s=limit_s,
+        problem=problem,
+        unserved=keys[:MAX_STORED_KEYS],
+        unserved_count=len(keys),
+        lasting=lasting,
+        legacy_rule=legacy_rule,
+    )
+
+
+def is_down(events: Sequence[Event], now_ns: int, ignored: Collection[str] = ()) -> bool:
+    """Return whether the cluster has answered before, but recent operations have only failed.
+
+    Operations whose names are in `ignored` do not count.
+    """
+    has_failed = False
+    for event in reversed(events):
+        if event.f in ignored:
+            continue
+        if is_answer(event):
+            return has_failed and now_ns - event.time > _DOWN_AFTER_NS
+        has_failed = has_failed or (event.process != NEMESIS and event.type != "invoke")
+    return False
+
+
+def has_served_before_faults(events: Sequence[Event]) -> bool:
+    """Return whether any client got an answer before the first fault."""
+    first_fault_ns = next((event.time for event in events if event.process == NEMESIS), None)
+    return any(is_answer(event) and (first_fault_ns is None or event.time < first_fault_ns) for event in events)
+
+
+def find_never_answered(events: Sequence[Event]) -> Event | None:
+    """Return a failed completion of an operation type that never succeeded and often failed before the first fault."""
+    answered = {event.f for event in events if is_answer(event)}
+    before_faults = takewhile(lambda event: event.process != NEMESIS, events)
+    failed = [event for event in before_faults if event.type != "invoke" and event.f not in answered]
+    counts = Counter(event.f for event in failed)
+    return next((event for event in reversed(failed) if counts[event.f] >= _MIN_FAILURES), None)

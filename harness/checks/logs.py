@@ -1,0 +1,159 @@
+"""Check the fetched logs of a run for lines that match `System.fatal_log_patterns`, and locate a cited line."""
+
+from __future__ import annotations
+
+import glob
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
+
+import msgspec
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness import untrusted
+from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.environments.base import OutputRange
+from splitbrain.harness.environments.sim.programs.output import decode_line, read_printed_lines
+from splitbrain.harness.escape import short
+from splitbrain.harness.store import PRINTED_LINES
+from splitbrain.harness.stored_runs.run import SavedResults
+from splitbrain.harness.untrusted import BadRecord, node_files
+
+_MAX_LINE_BYTES = 1 << 20
+"""A longer line is searched in pieces."""
+_MAX_QUOTED_LINES = 10
+_MAX_QUOTED_LENGTH = 300
+
+CHECK = "log-patterns"
+
+
+class FetchedLogs(msgspec.Struct, frozen=True):
+    """The logs in a run directory, by paths such as `n1/node.log`, each with its size; None if it was not fetched.
+
+    Local nodes write to these very files. What they print while they are torn down lies beyond the size.
+    """
+
+    run: Path
+    sizes: Mapping[str, int | None]
+
+
+def measure_logs(run: Path, nodes: Sequence[str], logs: Sequence[str]) -> FetchedLogs:
+    """Return the current sizes of these logs of all nodes."""
+    names = [f"{node}/{PurePosixPath(log).name}" for node in nodes for log in logs]
+    return FetchedLogs(run, {name: (run / name).stat().st_size if (run / name).is_file() else None for name in names})
+
+
+class _Match(NamedTuple):
+    """A line that matches a pattern. `offset` counts the bytes that the node had printed before, if that is known."""
+
+    pattern: str
+    quote: str
+    offset: int | None
+
+
+def check_log_patterns(
+    patterns: Sequence[str], logs: FetchedLogs | None, excused: Mapping[str, Sequence[OutputRange]] | None = None
+) -> Check:
+    """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown.
+
+    `excused` has the ranges of each node's output that disk errors explain. A match that they only may explain, for
+    example because its position in the output is unknown, also makes the verdict unknown.
+    """
+    if logs is None or not logs.sizes:
+        return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")
+    quotes: dict[str, list[str]] = {}
+    doubtful: str | None = None
+    missing = [name for name, size in logs.sizes.items() if size is None]
+    for name, size in logs.sizes.items():
+        ranges = (excused or {}).get(name.partition("/")[0], ())
+        try:
+            for pattern, quote, offset in _find_matches(logs.run, name, size, patterns) if size else ():
+                covering = [part for part in ranges if offset is None or part.begin <= offset < part.end]
+                if covering and (offset is None or not any(part.is_certain for part in covering)):
+                    doubtful = doubtful or quote
+                elif not covering:
+                    quoted = quotes.setdefault(pattern, [])
+                    quoted += [quote][: _MAX_QUOTED_LINES - len(quoted)]
+        except OSError:
+            missing.append(name)
+    if quotes:
+        failures = [_build_failure(pattern, quotes[pattern]) for pattern in patterns if pattern in quotes]
+        return failed_check(failures, is_complete=not missing)
+    if missing:
+        return Check(Verdict.UNKNOWN, f"not every log was searched: {', '.join(missing)} could not be fetched")
+    if doubtful is not None:
+        return Check(
+            Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a disk error may explain it: {doubtful}"
+        )
+    exception = ", except during disk errors" if excused else ""
+    return Check(Verdict.VALID, f"no line of {len(logs.sizes)} logs matches a fatal pattern{exception}")
+
+
+def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> Iterator[_Match]:
+    """Yield the matches in the first `size` bytes of a log. Raises `OSError`."""
+    # Imported here, because simulated runs need none of its imports.
+    from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap, is_gap_marker
+
+    expressions = [re.compile(pattern) for pattern in dict.fromkeys(patterns)]
+    number, position, is_output = 1, 0, name.endswith("/node.log")
+    with (run / name).open("rb") as file:
+        file.seek(HEAD_BYTES)
+        gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))
+        file.seek(0)
+        while data := file.readline(min(size - position, _MAX_LINE_BYTES)):
+            line = data.decode(errors="replace").rstrip("\r\n")
+            is_placed = is_output and not HEAD_BYTES <= position < gap_end
+            offset = position + (removed if position >= gap_end else 0) if is_placed else None
+            for expression in expressions:
+                if (match := expression.search(line)) is not None and not is_gap_marker(line):
+                    yield _Match(expression.pattern, f"{name}:{number}: {_quote(line, match.start())}", offset)
+            position += len(data)
+            number += data.endswith(b"\n")
+
+
+def _quote(line: str, position: int) -> str:
+    """Return the line for a message, shortened so that the match at `position` stays visible."""
+    start = max(position - _MAX_QUOTED_LENGTH // 3, 0) if len(line) > _MAX_QUOTED_LENGTH else 0
+    return short(f"{'...' if start else ''}{line[start:]}", _MAX_QUOTED_LENGTH)
+
+
+def _build_failure(pattern: str, quotes: Sequence[str]) -> Failure:
+    """Return the failure of a pattern, with its first matching line in the reason and the next ones in the detail."""
+    first, *others = quotes
+    detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {quote}" for quote in others)])
+    reason = f"a log line matches the fatal pattern `{short(pattern)}`: {first}"
+    return Failure(reason, detail if others else "", DescribedViolation(f"a line matches {pattern}"))
+
+
+class CitedLine(NamedTuple):
+    """A line of a node's log that matched a fatal pattern. The first line has the number 1."""
+
+    path: Path
+    number: int
+
+
+def find_cited_line(run: Path, results: SavedResults) -> CitedLine | None:
+    """Return the line that the check's failure cites as `n1/node.log:12`, if it failed and the run has that log."""
+    if (check := results.checks.get(CHECK)) is None or check.verdict is not Verdict.INVALID:
+        return None
+    if (match := re.search(r"`: ([^/\s]+)/([^/:\0]{1,200}):([1-9][0-9]{0,9}): ", check.reason)) is None:
+        return None
+    paths = (path for path in node_files(run, glob.escape(match[2])) if path.parent.name == match[1])
+    return next((CitedLine(path, int(match[3])) for path in paths), None)
+
+
+def find_printed_s(line: CitedLine | None) -> float | None:
+    """Return the time at which a simulated program printed the line, or None if that was not recorded."""
+    if line is None or line.path.name != "node.log":
+        return None
+    if not (printed := read_printed_lines(line.path.with_name(PRINTED_LINES))):
+        return None
+    try:
+        texts = list(map(decode_line, untrusted.read(line.path).split(b"\n")[line.number - 1 :]))
+    except BadRecord:
+        return None
+    # Equal lines are counted from the end, because only the latest lines of a long log have times.
+    times_ns = [other.time for other in printed if texts[:1] == [other.text]]
+    count = texts.count(texts[0]) if texts else 0
+    return times_ns[-count] / 1e9 if 0 < count <= len(times_ns) else None

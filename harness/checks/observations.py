@@ -1,0 +1,65 @@
+"""What the runner observed during a run, apart from its history. `judge` derives the verdict from both."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.exits import Exit, ExitPolicy
+from splitbrain.harness.checks.logs import FetchedLogs
+from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.environments.base import Origin, OutputRange
+from splitbrain.harness.run.rounds import Round
+from splitbrain.harness.systems.client import Blocking
+
+
+class RunObservations(msgspec.Struct):
+    """The observations of a run that are not in its history.
+
+    - `failure`: the error that aborted the run.
+    - `unrecovered`: why the healed cluster was not healthy.
+    - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
+    - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
+    - `lacked_members_under_lasting_faults`: whether a membership change was still unfinished by then.
+    - `skipped`: the faults that could not be injected here, with the reasons.
+    - `interference`: what another process did to the nodes.
+    - `blocking`: the client methods that blocked their event loop.
+    - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
+    - `traces`: the directory of the Raft traces; None if the system writes none.
+    - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
+    - `stall_limit_s`: None unless stalls of that length are failures of this system.
+    - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
+    - `disk_error_output`: see `Machines.disk_error_output`.
+    - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
+    - `custom_checks`: the row of each of the adapter's checks.
+    - `rounds`: the rounds of a scenario so far.
+    - `ended_early_ns`: when `--fail-fast` saw a violation.
+    - `main_phase_ends_ns`: when each main phase ended, if the time limit did not decide that.
+    """
+
+    failure: str | None = None
+    unrecovered: str | None = None
+    unserved: Sequence[Key] | None = None
+    unserved_under_lasting_faults: Sequence[Key] = ()
+    lacked_members_under_lasting_faults: bool = False
+    skipped: Mapping[str, str] = {}
+    interference: str | None = None
+    blocking: Blocking = Blocking()
+    digest: str | None = None
+    origin: Origin | None = None
+    traces: Path | None = None
+    exits: Sequence[Exit] | None = None
+    stall_limit_s: float | None = None
+    began_ns: int | None = None
+    exit_policy: ExitPolicy = ExitPolicy()
+    fatal_log_patterns: Sequence[str] = ()
+    logs: FetchedLogs | None = None
+    disk_error_output: Mapping[str, Sequence[OutputRange]] = {}
+    layer_failure: str | None = None
+    custom_checks: Mapping[str, Check] = {}
+    rounds: Sequence[Round] = ()
+    ended_early_ns: int | None = None
+    main_phase_ends_ns: Sequence[int] = ()

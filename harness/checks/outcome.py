@@ -1,0 +1,145 @@
+"""The outcome of one check of a run, and the structured form of its `violation`, as stored in `results.json`.
+
+Each kind has a `rule` and optionally a `shape`, which make up its signature. Baselines store these, so they must never
+change, while sentences may be reworded. `legacy_rule` is the rule that earlier releases gave the same violation.
+"""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Sequence
+
+import msgspec
+
+from splitbrain.checkers.history import Key
+from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
+from splitbrain.checkers.raft.check import InvariantViolation
+from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.violation import Counterexample
+from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
+from splitbrain.harness.signature import Identity
+
+MAX_STORED_KEYS = 100
+
+
+class BrokenInvariant(msgspec.Struct, frozen=True):
+    """An invariant of Raft, the section of the paper that requires it, and the trace records that contradict it."""
+
+    name: str
+    section: str
+    rule: str
+    sentence: str
+    records: Sequence[str]
+
+
+class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", tag_field="kind"):
+    """Invariants of Raft that did not hold; `rule` is that of the first."""
+
+    invariants: Sequence[BrokenInvariant]
+
+
+class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", tag_field="kind"):
+    """The cluster did not serve all keys within `limit_s`. At most `MAX_STORED_KEYS` of the unserved keys are stored.
+
+    `problem` says why the cluster was not healthy. `lasting` names the faults that were still active. Only a stall has
+    a `time_ns`.
+    """
+
+    sentence: str
+    limit_s: float
+    problem: str | None = None
+    unserved: Sequence[Key] = ()
+    unserved_count: int = 0
+    lasting: Sequence[str] = ()
+    time_ns: int | None = None
+    legacy_rule: str | None = None
+
+
+class DescribedViolation(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
+    """A violation that is described only by its reason: a node crash, or the failure of a custom check."""
+
+    time_ns: int | None = None
+    legacy_rule: str | None = None
+
+
+AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | LivenessViolation | DescribedViolation
+
+
+def broken_invariants(violations: Sequence[InvariantViolation]) -> BrokenInvariants:
+    """Convert a non-empty list of invariant violations to the stored form."""
+    broken = [
+        BrokenInvariant(*violation.property.value, violation.rule, violation.sentence, violation.events)
+        for violation in violations
+    ]
+    return BrokenInvariants(rule=broken[0].rule, invariants=broken)
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """A violation with its description. `detail` may span many lines, such as those of a counterexample."""
+
+    reason: str
+    detail: str
+    violation: AnyViolation
+
+    @property
+    def identity(self) -> Identity:
+        """The rule and shape of the violation, from which its signature is built."""
+        return Identity(self.violation.rule, self.violation.shape)
+
+
+class Check(msgspec.Struct, frozen=True):
+    """The outcome of one check.
+
+    `violation` is the first violation found, and `reason` and `detail` describe it. `others` has one violation for each
+    further signature. `is_complete` means that the run has no violation with any other signature. `legacy` identifies
+    the failure as earlier releases would have. `is_out_of_memory` means that the verdict is unknown because the checker
+    ran out of memory.
+    """
+
+    verdict: Verdict
+    reason: str
+    detail: str = ""
+    violation: AnyViolation | None = None
+    isolation: Isolation | msgspec.UnsetType = msgspec.UNSET
+    others: Sequence[Failure] = ()
+    is_complete: bool = True
+    legacy: Identity | None = None
+    is_out_of_memory: bool = False
+
+    @property
+    def identity(self) -> Identity | None:
+        """The rule and shape of the first violation; None in the results of old versions."""
+        return None if self.violation is None else Identity(self.violation.rule, self.violation.shape)
+
+
+def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is_complete: bool = True) -> Check:
+    """Return an invalid check with the first failure of each signature.
+
+    Its `legacy` is the first violation's `legacy_rule` if that is set, else the argument, else the first identity.
+    """
+    distinct: dict[Identity, Failure] = {}
+    for failure in failures:
+        distinct.setdefault(failure.identity, failure)
+    first, *others = distinct.values()
+    if isinstance(first.violation, LivenessViolation | DescribedViolation) and first.violation.legacy_rule is not None:
+        legacy = Identity(first.violation.legacy_rule)
+    return Check(
+        Verdict.INVALID,
+        first.reason,
+        first.detail,
+        first.violation,
+        others=others,
+        is_complete=is_complete,
+        legacy=legacy or first.identity,
+    )
+
+
+def crashed_check(error: BaseException) -> Check:
+    """Return an unknown check for the exception being handled, since a checker that crashed proves nothing.
+
+    The check records whether memory ran out.
+    """
+    trace = traceback.format_exc()
+    if is_out_of_memory(trace):
+        return Check(Verdict.UNKNOWN, f"{OUT_OF_MEMORY}: {error!r}", trace, is_out_of_memory=True)
+    return Check(Verdict.UNKNOWN, f"the checker crashed: {error!r}", trace)

@@ -1,0 +1,1 @@
+"""`splitbrain check`, and the parts of it that `splitbrain report` shares."""

@@ -1,0 +1,270 @@
+"""The options that `check` and `report` share, and their validation."""
+
+import dataclasses
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Annotated, TypeVar, get_args
+
+from msgspec import Struct
+
+from splitbrain.checkers import Budget, ModelError, formats, models
+from splitbrain.checkers.formats.detect import FORMATS
+from splitbrain.checkers.formats.mapping.conventions import TIME_ZONE
+from splitbrain.checkers.formats.mapping.fields import ROLES
+from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.inference.check import AUTO
+from splitbrain.checkers.inference.initial import InitialValue, parse_initial_value
+from splitbrain.checkers.inference.updates import MEANINGS
+from splitbrain.checkers.linearizability.dispatch import ENGINES
+from splitbrain.checkers.models.properties import CONSISTENCIES
+from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.errors import UsageError
+
+Choice = TypeVar("Choice", bound=str)
+Several = list[str] | None
+MAX_NESTING = 10_000
+
+
+@dataclasses.dataclass(repr=False, eq=False)
+class CheckFlags:
+    """The options as they were typed."""
+
+    model: Annotated[str, Flag(help="The model to check against; auto infers it from the operations.")] = AUTO
+    isolation: Annotated[
+        str | None, Flag(help="Isolation level of transactions; default: the run's own, or else strict-serializable.")
+    ] = None
+    consistency: Annotated[
+        str | None,
+        Flag(help="linearizable or eventual. With eventual, only the final reads of sets and counters are checked."),
+    ] = None
+    negative_balances: Annotated[bool, Flag(help="Let the accounts of a bank be overdrawn.")] = False
+    form: Annotated[str, Flag("--format", "jsonl, json, csv, edn, history-txt or jepsen-log; auto detects it.")] = AUTO
+    init: Annotated[
+        str,
+        Flag(
+            help="The initial value of every key, as JSON or EDN. A map gives each key its own value. "
+            "The word unknown allows any initial value."
+        ),
+    ] = "null"
+    failed_cas: Annotated[
+        str,
+        Flag(
+            help="How to treat a failed compare-and-set: observe (it shows that the register did not hold the "
+            "expected value) or ignore. With auto, the file's format decides."
+        ),
+    ] = AUTO
+    nil_read: Annotated[
+        str, Flag(help="What a read of nil means: value (the register was empty) or unknown (it matches any state).")
+    ] = "value"
+    keyed: Annotated[
+        str, Flag(help="Whether values are [key value] pairs, as in Jepsen tests with several keys: yes, no or auto.")
+    ] = AUTO
+    order: Annotated[
+        str,
+        Flag(help="Event order: file (by index or line) or time (by timestamp); auto uses time for concatenated logs."),
+    ] = AUTO
+    fields: Annotated[
+        Several,
+        Flag(
+            "--field",
+            "What a field of your log means, as ROLE=FIELD: result=got says that the field got holds the result. "
+            "Other examples: f=Input.Op (the operation's name, in a nested field); "
+            "key=bucket,name and cas=old,new (two fields each).",
+        ),
+    ] = None
+    renames: Annotated[
+        Several, Flag("--rename", "Rename an operation or an outcome, as OLD=NEW: fetch=read, 0=get, no=fail.")
+    ] = None
+    results: Annotated[
+        Several, Flag("--result", "Say what an update returns: put=previous means that put returns the previous value.")
+    ] = None
+    empty: Annotated[str | None, Flag(help="The value that stands for an empty queue or a missing key.")] = None
+    ignore: Annotated[Several, Flag(help="Fields of your log to ignore, separated by commas.")] = None
+    strict: Annotated[
+        bool, Flag(help="Reject a log with a field whose meaning is unknown, unless --ignore lists that field.")
+    ] = False
+    numbers: Annotated[
+        str, Flag(help="How to compare numbers in CSV cells: numeric (1.1 equals 1.10) or text (they differ).")
+    ] = AUTO
+    time_zone: Annotated[str | None, Flag(help="The zone of dates that have none, such as UTC or +02:00.")] = None
+    mapping: Annotated[
+        Path | None,
+        Flag(help="A TOML or JSON file that holds options for reading your log, such as --field and --rename."),
+    ] = None
+    engine: Annotated[
+        str,
+        Flag(
+            help="The algorithm that checks linearizability: auto, register (for registers with unique values), "
+            "search (for any model) or reference (the Wing-Gong search)."
+        ),
+    ] = AUTO
+    time_limit: Annotated[float | None, Flag(help="Seconds per file, after which the verdict is unknown.")] = None
+    memory_limit: Annotated[int | None, Flag(help="Memory limit per file, in bytes.")] = None
+    max_line: Annotated[int, Flag(help="Maximum length of a line, in bytes.")] = DEFAULT_LIMITS.line_bytes
+    max_nesting: Annotated[int, Flag(help="Maximum nesting depth of a value.")] = DEFAULT_LIMITS.nesting
+    max_ratio: Annotated[int, Flag(help="Maximum compression ratio of a file.")] = DEFAULT_LIMITS.ratio
+    all_keys: Annotated[
+        bool, Flag("--all", "Do not stop at the first violation: check every key, and show every anomaly.")
+    ] = False
+    explain: Annotated[bool, Flag(help="Say which indeterminate operations must have taken effect.")] = False
+    no_explain: Annotated[bool, Flag(old="It is the default: leave it out.")] = False
+    linearization: Annotated[bool, Flag(help="List the operations of a valid history in a legal order.")] = False
+    graph: Annotated[Path | None, Flag(help="Draw the first violation to this file, as SVG.")] = None
+    truncated_tail: Annotated[str, Flag(help="error or drop: how to treat an incomplete last line.")] = "error"
+    invariants: Annotated[
+        bool, Flag(help="Check Raft's invariants on the traces DIR/NODE/trace.jsonl, where DIR is the given path.")
+    ] = False
+    as_json: Annotated[bool, Flag("--json", "Only JSON on stdout.")] = False
+
+    def list_given(self) -> Iterator[list[str]]:
+        """Yield the words of each option that differs from its default."""
+        for field in dataclasses.fields(self):
+            value, flag = getattr(self, field.name), get_args(field.type)[1].flag or f"--{field.name.replace('_', '-')}"
+            for item in value if isinstance(value, list) else [value] * (value != field.default):
+                yield [flag] if item is True else [flag, str(item)]
+
+
+class CheckOptions(Struct, frozen=True):
+    """The validated options. `flags` has those that need no parsing."""
+
+    flags: CheckFlags
+    conventions: formats.Conventions
+    initial: InitialValue
+    results: dict[str, str]
+    budget: Budget
+    limits: FileLimits
+
+
+def parse_flags(flags: CheckFlags) -> CheckOptions:
+    """Validate the options before any history is read. Raises UsageError or ModelError."""
+    flags = flags if flags.mapping is None else _merge_mapping(flags, flags.mapping)
+    if flags.model != AUTO:
+        models.get(flags.model)
+    require_choice("--engine", flags.engine, *ENGINES)
+    if flags.time_limit is not None and not flags.time_limit > 0:  # also rejects nan
+        raise UsageError(f"--time-limit {flags.time_limit:g}: expected a number of seconds above 0")
+    if flags.memory_limit is not None and flags.memory_limit <= 0:
+        raise UsageError(f"--memory-limit {flags.memory_limit}: expected a number of bytes above 0")
+    if flags.isolation is not None:
+        flags = dataclasses.replace(flags, isolation=flags.isolation.removeprefix(":"))
+    _require_level(flags.isolation)
+    if flags.consistency is not None:
+        require_choice("--consistency", flags.consistency, *CONSISTENCIES)
+    if flags.graph is not None and (flags.graph.is_dir() or not flags.graph.parent.is_dir()):
+        raise UsageError(f"--graph {flags.graph}: expected a file in an existing directory")
+    results = _parse_pairs("--result", flags.results, "NAME=MEANING")
+    for f, meaning in results.items():
+        if meaning not in MEANINGS:
+            raise UsageError(f"--result {f}={meaning}: expected one of the meanings {', '.join(MEANINGS)}")
+    limits, budget = _parse_limits(flags), Budget(seconds=flags.time_limit, bytes=flags.memory_limit)
+    return CheckOptions(
+        flags, _parse_conventions(flags), parse_initial_value(flags.init, limits), results, budget, limits
+    )
+
+
+def _merge_mapping(flags: CheckFlags, path: Path) -> CheckFlags:
+    """Return the options together with those of the file. The command line takes precedence."""
+    from splitbrain.harness.commands.check.mapping import read_mapping
+
+    merged, defaults = read_mapping(path), CheckFlags()
+    roles = {_split_field(argument)[0] for argument in flags.fields or ()}
+    merged["fields"] = [argument for argument in merged["fields"] if _split_field(argument)[0] not in roles]
+    for name, value in merged.items():
+        given = getattr(flags, name)
+        if isinstance(value, list):
+            merged[name] = [*value, *(given or ())]
+        elif given != getattr(defaults, name):
+            merged[name] = given
+    return dataclasses.replace(flags, **merged)
+
+
+def _parse_limits(flags: CheckFlags) -> FileLimits:
+    """Return the limits on input files. Raises `UsageError` if one is out of range."""
+    for option, value in (("line", flags.max_line), ("nesting", flags.max_nesting), ("ratio", flags.max_ratio)):
+        if value <= 0:
+            raise UsageError(f"--max-{option} {value}: expected a number above 0")
+    if flags.max_nesting > MAX_NESTING:
+        raise UsageError(f"--max-nesting {flags.max_nesting}: the limit is {MAX_NESTING:,}")
+    return FileLimits(line_bytes=flags.max_line, nesting=flags.max_nesting, ratio=flags.max_ratio)
+
+
+def _parse_conventions(flags: CheckFlags) -> formats.Conventions:
+    """Return the options that say how to read files. Raises UsageError."""
+    if flags.time_zone is not None and not re.fullmatch(TIME_ZONE, flags.time_zone):
+        raise UsageError(f"--time-zone {flags.time_zone}: expected UTC, or an offset such as +02:00")
+    return formats.Conventions(
+        form=require_choice("--format", flags.form, "auto", *FORMATS),
+        failed_cas=require_choice("--failed-cas", flags.failed_cas, "auto", "observe", "ignore"),
+        nil_read=require_choice("--nil-read", flags.nil_read, "value", "unknown"),
+        truncated_tail=require_choice("--truncated-tail", flags.truncated_tail, "error", "drop"),
+        keyed=require_choice("--keyed", flags.keyed, "auto", "yes", "no"),
+        order=require_choice("--order", flags.order, "auto", "file", "time"),
+        fields=_parse_fields(flags.fields or ()),
+        renames=_parse_pairs("--rename", flags.renames, "OLD=NEW"),
+        ignore=tuple(_list_names(flags.ignore or ())),
+        strict=flags.strict,
+        empty=flags.empty,
+        numbers=require_choice("--numbers", flags.numbers, "auto", "numeric", "text"),
+        time_zone=flags.time_zone or "",
+    )
+
+
+def _list_names(arguments: Iterable[str]) -> Iterator[str]:
+    """Yield the names between commas, without leading colons. A whole argument may be a name with a comma."""
+    for argument in arguments:
+        yield from dict.fromkeys(name.removeprefix(":") for name in (*argument.split(","), argument))
+
+
+def _split_field(argument: str) -> tuple[str, str]:
+    """Split `ROLE=NAME`, dropping the colons of keywords. Two names for `value` are those of a cas."""
+    role, _, name = argument.partition("=")
+    name = ",".join(part.removeprefix(":") for part in name.split(","))
+    return "cas" if role == "value" and name.count(",") == 1 else role, name
+
+
+def _parse_fields(arguments: Iterable[str]) -> dict[str, str]:
+    """Return the field of each role. A repeated `key` or `cas` adds a field. Raises `UsageError`."""
+    fields: dict[str, str] = {}
+    for argument in arguments:
+        role, name = _split_field(argument)
+        if role not in ROLES or not all(name.split(",")):
+            raise UsageError(f"--field {argument}: expected ROLE=NAME, where ROLE is one of {', '.join(ROLES)}")
+        fields[role] = f"{fields[role]},{name}" if role in ("key", "cas") and role in fields else name
+    if fields.get("result", "").count(",") > 1:
+        raise UsageError(f"--field result={fields['result']}: expected one field, and perhaps a second one for cas")
+    if fields.get("cas", ",").count(",") != 1:
+        raise UsageError(f"--field cas={fields['cas']}: expected two fields, as in cas=OLD,NEW")
+    return fields
+
+
+def _parse_pairs(option: str, arguments: Several, form: str) -> dict[str, str]:
+    """Parse arguments such as `a=b` or `a=b,c=d`, dropping the colons of keywords. Raises `UsageError`."""
+    pairs = {}
+    for argument in arguments or ():
+        for pair in argument.split(","):
+            left, _, right = (part.removeprefix(":") for part in pair.partition("="))
+            if not (left and right):
+                raise UsageError(f"{option} {argument}: expected {form}")
+            pairs[left] = right
+    return pairs
+
+
+def _require_level(isolation: str | None) -> None:
+    """Raise `UsageError` unless `isolation` is None or the name of an isolation level."""
+    if isolation is not None:
+        from splitbrain.checkers.transactions.levels import LEVELS, parse_level
+
+        try:
+            parse_level(isolation)
+        except ModelError:
+            names = ", ".join(level.name for level in LEVELS)
+            raise UsageError(f"--isolation {isolation}: expected one of {names}, or another of Elle's names") from None
+
+
+def require_choice(option: str, value: str, *choices: Choice) -> Choice:
+    """Return the choice that equals `value`. Raises `UsageError` if there is none."""
+    for choice in choices:
+        if value == choice:
+            return choice
+    raise UsageError(f"{option} {value}: expected one of {', '.join(choices)}")

@@ -1,0 +1,104 @@
+"""Command-line parameters made from the table of options (`harness.options`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import wraps
+from inspect import Parameter, signature
+from typing import Annotated, Any, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from splitbrain.harness import options
+from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.options import OPTIONS, join_alternatives
+
+_MAX_LISTED_CHOICES = 6
+"""The help text lists an option's choices only if there are at most this many."""
+
+Parameters = Mapping[str, Parameter]
+
+T = TypeVar("T")
+
+
+def option_parameters() -> Parameters:
+    """Return a parameter for every option, with its default."""
+    return {
+        name: _build_parameter(
+            option,
+            options.parse_number_or_word if option.word else option.kind | None,
+            option.default,
+            _format_help(option),
+        )
+        for name, option in OPTIONS.items()
+    }
+
+
+def option_fields(names: Iterable[str]) -> options.Fields:
+    """Return the flags of these options as fields of a dataclass."""
+    parameters = option_parameters()
+    return {name: (parameters[name].annotation, parameters[name].default) for name in names}
+
+
+def axis_parameters() -> Parameters:
+    """Return a parameter for every axis of a campaign: several values separated by commas, or one value each time."""
+    return {
+        name: _build_parameter(
+            option, list[str] | None if option.has_commas else str | None, None, _format_help(option)
+        )
+        for name, option in OPTIONS.items()
+        if option.axis
+    }
+
+
+def dataclass_parameters(cls: type) -> Parameters:
+    """Return a parameter for each field of a dataclass whose fields are declared as flags."""
+    return signature(cls, eval_str=True).parameters
+
+
+def build_dataclass(cls: type[T], values: Mapping[str, Any]) -> T:
+    """Return the dataclass, made from those of the given values that are its fields."""
+    return cls(**{name: values[name] for name in dataclass_parameters(cls)})
+
+
+def with_parameters(parameters: Parameters) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return a decorator that replaces a command's first parameter with `parameters`.
+
+    The command receives their values as a dict in that first parameter.
+    """
+
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+        @wraps(command)
+        def expanded_command(**arguments: object) -> None:
+            command({name: arguments.pop(name) for name in parameters}, **arguments)
+
+        command_signature = signature(command, eval_str=True)
+        own_parameters = list(command_signature.parameters.values())[1:]
+        expanded_command.__signature__ = command_signature.replace(parameters=[*parameters.values(), *own_parameters])  # type: ignore[attr-defined]  # the command is made from it
+        return expanded_command
+
+    return decorate
+
+
+def select_given(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of the current command's parameters that the user gave, even if they equal the default."""
+    context = click.get_current_context()
+    return {
+        name: value
+        for name, value in values.items()
+        if context.get_parameter_source(name) is not ParameterSource.DEFAULT
+    }
+
+
+def _build_parameter(option: options.Option, kind: object, default: object, text: str) -> Parameter:
+    """Return a keyword-only parameter of type `kind` that becomes the option's flag, with `text` as its help."""
+    flag = Flag(option.flag, help=text, metavar="NUMBER_OR_WORD" if kind is options.parse_number_or_word else None)
+    annotation = Annotated[kind, flag]  # type: ignore[valid-type]  # made at run time
+    return Parameter(option.name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+
+
+def _format_help(option: options.Option) -> str:
+    choices = f": {join_alternatives(option.choices)}" if 0 < len(option.choices) <= _MAX_LISTED_CHOICES else ""
+    where = f" This option applies only to {join_alternatives(option.environments)}." if option.environments else ""
+    return f"{option.help}{choices}.{where}"

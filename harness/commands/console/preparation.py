@@ -1,0 +1,38 @@
+"""Prepare this process for a run: clean up after killed harnesses, and enter a private namespace if needed."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+
+from click.exceptions import Abort, Exit
+
+from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.errors import INTERRUPTED, InterruptedElsewhere
+from splitbrain.harness.heal import heal
+from splitbrain.harness.undo_log import state_directory
+
+
+def clean_up_dead_runs(terminal: Terminal) -> None:
+    """Clean up after harnesses that were killed. Inside a namespace, the parent process has already done so."""
+    if not namespaces.is_inside():
+        heal(terminal.say)
+
+
+def enter_namespace(environment: str) -> None:
+    """If the environment needs a private namespace and this process is not in one, re-execute in one and exit."""
+    if environment == "local" and not namespaces.is_inside():
+        command = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]
+        # Inside the namespace the user is root, whose home directory may differ.
+        os.environ["SPLITBRAIN_STATE"] = str(state_directory())
+        code = namespaces.reexecute(command)
+        if code in _KILLED_EXIT_CODES:  # a forwarded signal arrived before the child had installed its handlers
+            raise Abort
+        if code == INTERRUPTED:
+            raise InterruptedElsewhere
+        raise Exit(code)
+
+
+_KILLED_EXIT_CODES = (128 + signal.SIGTERM, 128 + signal.SIGHUP)

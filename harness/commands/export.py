@@ -1,0 +1,162 @@
+"""`splitbrain export`: write a run as a self-contained regression test (`harness.report.regression`)."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import UNSET
+
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.formats import jsonl
+from splitbrain.checkers.models.properties import is_property_model
+from splitbrain.harness import escape
+from splitbrain.harness.commands.console.flags import option_parameters, with_parameters
+from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.definition import fix_tuning, with_scenario, with_schedule
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.replay.artefact import Artefact, read_artefact
+from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
+from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
+from splitbrain.harness.report.regression import (
+    choose_history,
+    render_live_test,
+    render_recorded_test,
+    render_simulated_test,
+    render_transactions_test,
+)
+from splitbrain.harness.shrink.original import find_run
+from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
+from splitbrain.harness.shrink.real_nodes.recording import read_recording
+from splitbrain.harness.store import HISTORY
+from splitbrain.harness.test import Test
+from splitbrain.harness.untrusted import require_file
+from splitbrain.harness.validation import validate_test
+
+_LIVE_HINT = "--live writes a test that starts the system, and passes once the bug is fixed"
+
+
+@with_parameters({name: option_parameters()[name] for name in SENSITIVE_SETTINGS})
+def export_command(
+    settings: dict[str, Any],
+    *,
+    path: Annotated[Path, Argument(metavar="RUN", help="The directory of a run, or its artefact.json.")],
+    pytest: Annotated[Path, Flag(metavar="FILE", help="The test file to write; it must not exist.")],
+    live: Annotated[
+        bool, Flag("--live", help="Write a test that starts the system and injects the run's faults again.")
+    ] = False,
+    system: Annotated[
+        str | None,
+        Flag(help="The custom adapter, if the test needs it. For safety, code named only in the artefact is not run."),
+    ] = None,
+    workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
+    hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
+) -> None:
+    """Export a run as a pytest regression test.
+
+    For a simulated run, the test repeats the run from its seed.
+
+    For a run on real nodes, the test by default starts no nodes: it only runs the checker on the recorded
+    counterexample. With --live, the test starts the system and injects the faults again, so it fails until the bug is
+    fixed.
+    """
+    artefact, hints = read_artefact(path), []
+    recorded = validate_test(artefact.definition)
+    if recorded.environment == SimEnvironment.name:
+        # Only programs have `versions`. Earlier releases exported a subclass of the built-in Raft without --system.
+        system = system or (None if artefact.versions else recorded.system)
+        artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
+        text = render_simulated_test(_make_repeatable(artefact), pytest.parent)
+    elif live:
+        confirmed = with_sensitive_settings(
+            with_hosts(with_code(recorded, system, workload), None, hosts), None, settings
+        )
+        text = render_live_test(_build_live_test(artefact, confirmed, path), artefact.failure, pytest.parent)
+    else:
+        artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, recorded.system, workload))
+        text = _render_history_test(artefact, path if path.is_dir() else path.parent)
+        hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
+    Terminal().lines([*hints, write_test(pytest, text)])
+
+
+def _make_repeatable(artefact: Artefact) -> Artefact:
+    """Return the artefact, with the recorded faults in its test if the seed would now draw others."""
+    test = artefact.definition
+    if test.follows_from_seed:
+        return artefact
+    return msgspec.structs.replace(artefact, definition=validate_test(with_schedule(test, artefact.schedule)))
+
+
+def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
+    """Return the test with its scenario, or else with the recorded faults. Raises `UsageError`.
+
+    These become a scenario too, if possible: another node may be the leader next time, and a step waits for the
+    evidence of its fault, without which the test could not pass.
+    """
+    scheduled = validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)
+    if test.scenario:
+        return msgspec.structs.replace(
+            fix_tuning(test), time_limit_s=max(test.time_limit_s, MIN_TIME_LIMIT_S), drop_data=UNSET
+        )
+    if test.operations is not None or any(fault_type(window.fault).is_triggered for window in artefact.schedule):
+        return msgspec.structs.replace(scheduled, fail_fast=True)
+    run, _ = find_run(path, artefact) or (None, None)
+    scenario = read_recording(test, artefact.schedule, run).to_replay().to_scenario()
+    return validate_test(
+        msgspec.structs.replace(with_scenario(fix_tuning(test), scenario), fail_fast=True), runs_own_code=True
+    )
+
+
+def require_new_file(pytest: Path) -> None:
+    """Raise `UsageError` if the test file already exists or its directory does not."""
+    if os.path.lexists(pytest) or not pytest.parent.is_dir():
+        raise UsageError(f"--pytest {pytest}: name a new file in an existing directory")
+
+
+def write_test(pytest: Path, text: str) -> str:
+    """Write a new test file, and return how to run it. Raises `UsageError`."""
+    try:
+        with pytest.open("x", encoding="utf-8") as file:
+            file.write(text)
+    except OSError as error:
+        raise UsageError(f"--pytest {pytest}: {error.strerror}; name a new file in an existing directory") from error
+    return f"wrote {pytest}; run it with: pytest {escape.shell(_format_path_argument(pytest))}"
+
+
+def _format_path_argument(path: Path) -> str:
+    """Return the path in a form that cannot be mistaken for a command-line option."""
+    return f"./{path}" if str(path).startswith("-") else str(path)
+
+
+def _render_history_test(artefact: Artefact, run: Path) -> str:
+    """Check the recorded history again, and return the source of a test of its violation.
+
+    Raises `UsageError` if there is no history or no violation, or if only a custom model rejects the history.
+    """
+    test, history = artefact.definition, run / HISTORY
+    if not history.exists():
+        raise UsageError(
+            f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be checked without it; {_LIVE_HINT}"
+        )
+    require_file(history)
+    recorded_history = jsonl.read(history, truncated_tail="drop")
+    budget = Budget(seconds=test.check_limit_s)
+    result = test.new_workload().check(recorded_history, budget)
+    if result.isolation is not None and result.anomaly is not None:
+        return render_transactions_test(artefact, recorded_history, result.isolation)
+    if result.violation is None:
+        failed = f" (the failure was {short(str(artefact.failure))})" if artefact.failure else ""
+        raise UsageError(f"{run}: its history is {result.verdict}, so it has no counterexample{failed}; {_LIVE_HINT}")
+    if is_property_model(result.violation.judge):
+        raise UsageError(f"{run}: only a violation of linearizability or isolation can be exported; {_LIVE_HINT}")
+    exported = choose_history(result.violation, budget)
+    if exported is None:
+        hint = f"write a test that passes {history} to your workload's `check`, or use --live"
+        raise UsageError(f"{run}: its history was rejected by a custom model, which a test cannot import; {hint}")
+    return render_recorded_test(artefact, exported)

@@ -1,0 +1,181 @@
+"""Build a `Test` from options (`harness.options`), an explicit schedule or a scenario."""
+
+from __future__ import annotations
+
+from random import Random
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from splitbrain.checkers.models.properties import EVENTUAL
+from splitbrain.harness import options
+from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.generator.explicit import Operations
+from splitbrain.harness.nemesis import fault_type, sort_fault_names
+from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule, recorded_tuning
+from splitbrain.harness.nemesis.option import NemesisSpec, list_adapter_faults, parse_nemesis
+from splitbrain.harness.nemesis.scenario import (
+    Scenario,
+    parse_scenario,
+)
+from splitbrain.harness.nemesis.selection import is_included, list_unsupported, missing_capabilities
+from splitbrain.harness.options import Options, Settings, parse_concurrency
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
+from splitbrain.harness.test import Test, apply_profile, format_tuning, merge_settings, summarize_faults
+from splitbrain.harness.validation import find_seed_problems, validate_test
+from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.workloads.pace import MIN_WRITERS
+
+_PLACEHOLDER_INTERVAL_S = 10.0
+"""A spec must have an interval, even if its faults follow a schedule."""
+
+
+def define(
+    test_options: Options,
+    seed: int,
+    schedule: Schedule | None = None,
+    operations: Operations | None = None,
+    scenario: Scenario | None = None,
+) -> Test:
+    """Build a test from options. Raises a `UsageError` that lists all of their problems.
+
+    A mixed rate and the profile of `--nemesis all` are drawn from the seed. A `schedule` or a `scenario` replaces the
+    faults of the options. Imports any user code that the options name.
+    """
+    values = msgspec.structs.asdict(test_options)
+    if errors := options.find_option_problems(values, test_options.env):
+        raise UsageError("; ".join([*errors, *find_seed_problems(seed)]))
+    workload = test_options.workload or SYSTEMS.find(test_options.system).workloads[0]
+    promised = SYSTEMS.find(test_options.system).promised_consistency
+    is_eventual = promised == EVENTUAL and WORKLOADS.find(workload).can_be_eventual
+    nodes = _select_nodes(test_options)
+    test = Test(
+        environment=test_options.env,
+        nodes=nodes,
+        workload=workload,
+        nemesis=_select_faults(test_options, len(nodes)),
+        optional_faults=_list_optional_faults(test_options),
+        operations=operations,
+        time_limit_s=test_options.time_limit,
+        rate=Random(f"{seed}/rate").choice(options.MIXED_RATES)
+        if isinstance(test_options.rate, str)
+        else test_options.rate,
+        concurrency=parse_concurrency(str(test_options.concurrency), len(nodes)),
+        seed=seed,
+        writers=MIN_WRITERS,
+        consistency="eventual" if is_eventual else UNSET,
+        **{name: values[name] for name in Settings.__struct_fields__},
+        **{name: values[name] for name in options.OPTIONAL_SETTINGS if not options.is_omitted(name, values[name])},
+    )
+    test = _apply_timeout_options(test, test_options)
+    test = test if scenario is None else with_scenario(test, scenario)
+    test = test if schedule is None else with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
+    return apply_profile(validate_test(test, runs_own_code=True))
+
+
+def _adopt_recorded_tuning(test: Test, schedule: Schedule) -> Test:
+    """Return the test with the settings that were drawn for the run in which the schedule was recorded, if any."""
+    if (tuning := recorded_tuning(schedule)) is None or test.system != options.OPTIONS["system"].default:
+        return test
+    drawn = SYSTEMS.find(test.system).parse_tuning(tuning)
+    return msgspec.structs.replace(test, tuning=format_tuning(merge_settings(test, drawn)))
+
+
+def _apply_timeout_options(test: Test, test_options: Options) -> Test:
+    """Return the test with the adapter's timeouts, overridden by those of the options."""
+    system = SYSTEMS.find(test.system)
+    given = {name: value for name in Timeouts._fields if (value := getattr(test_options, name)) is not None}
+    # An adapter's `__init__` may assign a timeout, and then the value in its class says nothing.
+    has_initializer = SYSTEMS.is_user_code(test.system) and system.__init__ is not System.__init__
+    overridden = tuple(
+        name for name, value in given.items() if has_initializer or value != getattr(system, f"{name}_s")
+    )
+    return msgspec.structs.replace(
+        test.with_timeouts(read_timeouts(system, given)), overridden_timeouts=overridden or UNSET
+    )
+
+
+def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]:
+    """Return the test's faults. The default set omits those that the system does not support.
+
+    With a single node, faults that need several are omitted. Raises `UsageError` if the user named such a fault.
+    """
+    system = SYSTEMS.find(test_options.system)
+    specs = parse_nemesis(test_options.nemesis, test_options.interval, list_adapter_faults(system))
+    is_explicit = test_options.nemesis != options.OPTIONS["nemesis"].default
+    if nodes == 1:
+        if impossible := [
+            spec.name for spec in specs if is_explicit and spec.named and fault_type(spec.name).needs_peers
+        ]:
+            raise UsageError(f"--nemesis {', '.join(impossible)}: only possible between nodes; use --nodes 2 or more")
+        specs = tuple(spec for spec in specs if not fault_type(spec.name).needs_peers)
+    if is_explicit:
+        return specs
+    lacks = missing_capabilities(system, test_options.clock)
+    return tuple(
+        spec
+        for spec in specs
+        if fault_type(spec.name).capability not in lacks or is_included(spec.name, system, test_options.clock)
+    )
+
+
+def _list_optional_faults(test_options: Options) -> tuple[str, ...] | UnsetType:
+    """Return the value of `Test.optional_faults`."""
+    if test_options.nemesis != options.OPTIONS["nemesis"].default:
+        return UNSET
+    unsupported = list_unsupported(SYSTEMS.find(test_options.system), test_options.clock)
+    return tuple(name for name in test_options.nemesis.split(",") if name in unsupported) or UNSET
+
+
+def _select_nodes(test_options: Options) -> tuple[str, ...]:
+    """Return the names of the nodes: those of the machines if these exist already, else n1, n2 and so on."""
+    return (
+        parse_node_names(test_options.env, test_options.hosts)
+        if test_options.env in EXISTING_HOST_ENVIRONMENTS
+        else node_names(test_options.nodes)
+    )
+
+
+def node_names(count: int) -> tuple[str, ...]:
+    """Return n1, n2 and so on."""
+    return tuple(f"n{number}" for number in range(1, count + 1))
+
+
+def fix_tuning(test: Test) -> Test:
+    """Return the test with its random tuning spelled out, so that another seed does not change it."""
+    if test.tuning != options.RANDOM_TUNING:
+        return test
+    return msgspec.structs.replace(test, tuning=format_tuning(test.settings()))
+
+
+def with_schedule(test: Test, schedule: Schedule) -> Test:
+    """Return the test with exactly the faults of this schedule.
+
+    Older schedules do not mark lasting faults. The test's own lasting faults are then chosen at random again.
+    """
+    lasting = {window.fault: _build_lasting_spec(window) for window in schedule if window.lasting}
+    unrecorded = {spec.name: spec for spec in test.as_requested.nemesis if spec.lasting and spec.name not in lasting}
+    schedule = tuple(window for window in schedule if window.fault not in unrecorded)
+    scheduled = {window.fault for window in schedule if not window.lasting}
+    transient = tuple(NemesisSpec(name, {}, _PLACEHOLDER_INTERVAL_S) for name in sort_fault_names(scheduled))
+    nemesis = (*transient, *lasting.values(), *unrecorded.values())
+    return msgspec.structs.replace(
+        test, nemesis=nemesis, schedule=schedule, scenario=UNSET, optional_faults=UNSET, swarm=UNSET
+    )
+
+
+def with_scenario(test: Test, scenario: Scenario) -> Test:
+    """Return the test with exactly the faults of this scenario. Raises `UsageError` if a step is malformed."""
+    nemesis = summarize_faults(parse_scenario(scenario))
+    return msgspec.structs.replace(
+        test, nemesis=nemesis, schedule=None, scenario=scenario, optional_faults=UNSET, swarm=UNSET
+    )
+
+
+def _build_lasting_spec(window: FaultWindow) -> NemesisSpec:
+    """Return the nemesis spec of a lasting fault with the window's name and options."""
+    parameters = {name: value for name, value in window.asked.items() if isinstance(value, str | int | float)}
+    return NemesisSpec(window.fault, parameters, _PLACEHOLDER_INTERVAL_S, lasting=True)

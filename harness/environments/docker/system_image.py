@@ -1,0 +1,159 @@
+"""The `docker` environment for systems that name an image, which runs unmodified beside a container for the agent.
+
+The network belongs to the agent's container, so packet filters survive when the node is killed and restarted.
+
+Each setup command, each role and each version runs in a container of its own, and all of them share the node's volume.
+They stay until the teardown, because the node's log is made of theirs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import Any, ClassVar
+
+from msgspec.structs import replace
+
+from splitbrain.harness.agent.layers import CLOCK, DISK, LAUNCHER
+from splitbrain.harness.agent.measurements import CRASH_SIGNALS
+from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
+from splitbrain.harness.environments.base import Capability, Node, NodeObservation
+from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
+from splitbrain.harness.environments.docker import containers, resources
+from splitbrain.harness.environments.docker.base_image import require_image
+from splitbrain.harness.environments.docker.environment import DockerEnvironment
+from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S, UnmodifiedImageEnvironment
+from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.systems import commands
+
+
+class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
+    """Each node is like a pod of Kubernetes: the agent's container, which has the network, and the node's own."""
+
+    capabilities = UnmodifiedImageEnvironment.capabilities | {Capability.CPU_QUOTA, Capability.UPGRADE}
+    _linux_capabilities: ClassVar[Mapping[str, Collection[str]]] = {
+        DISK: ("SYS_ADMIN", "SYS_CHROOT"),
+        CLOCK: ("SYS_PTRACE",),
+    }
+    _throttled: frozenset[Node] = frozenset()
+    """The nodes whose throttling has to be measured, which is slow."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the base classes
+        super().__init__(*arguments, **options)
+        self.capabilities |= {capability for layer in self._layers.wanted for capability in LAYER_CAPABILITIES[layer]}
+        self._current: dict[Node, dict[str, str]] = {node: {} for node in self.nodes}
+        self._created: dict[Node, list[str]] = {node: [] for node in self.nodes}
+
+    def _role_containers(self, node: Node) -> Mapping[str, str]:
+        return self._current[node]
+
+    def _log_containers(self, node: Node) -> Sequence[str]:
+        return self._created[node]
+
+    def _find_upgrade_obstacle(self) -> str | None:
+        if self._system.upgrade_image is None and not commands.defines_upgrade_command(self._system):
+            return f"{self._system.name} has no second version: set `upgrade_image`, or define `upgrade_command`"
+        return None
+
+    async def _lacks_program(self, node: Node, program: str) -> bool:
+        return False  # a command holds only the arguments of the image's entry point
+
+    async def _create_resources(self, image: str, published_on: str | None) -> None:
+        """Pull the system's images if necessary, then create the network and the agents' containers."""
+        for system_image in filter(None, (self._system.image, self._system.upgrade_image)):
+            await require_image(self._engine, self.say, system_image)
+        await super()._create_resources(image, published_on)
+
+    async def _install_layers(self) -> None:
+        await gather_all(self._call_agent(node, "share") for node in self.nodes)
+        await self._layers.install(is_for_image=True)
+
+    def _find_launcher(self, node: Node) -> str | None:
+        """Return the path of the program that runs a command under the layers; None if the node has none."""
+        return f"{self._locations[node].directory}/{LAUNCHER}" if self._layers.has_launcher else None
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        launcher = self._find_launcher(node)
+        return await super()._execute(node, [launcher, *command] if launcher else command, stdin, timeout_s)
+
+    async def _start_first_time(self, node: Node) -> None:
+        """Write the node's files, run its setup commands, and create and start its containers."""
+        await self._write_files(node)
+        await self._run_setup_commands(node)
+        await self._create_role_containers(node)
+        await self.start(node)
+
+    async def _run_setup_command(self, node: Node, command: list[str], timeout_s: float) -> CommandResult:
+        """Run the command in a new container, in place of the image's entry point."""
+        name = await self._create_node_container(node, f"setup-{len(self._created[node])}", command, is_setup=True)
+        run = partial(containers.run_to_completion, name=name, timeout_s=timeout_s)
+        return await self._engine.call(f"set up {node}", run, timeout_s + ENGINE_DEADLINE_S)
+
+    async def _create_role_containers(self, node: Node) -> None:
+        """Create a container for each role, with the node's current version."""
+        version = "upgraded" if node in self._upgraded else "program"
+        self._current[node] = {
+            role: await self._create_node_container(node, f"{version}-{role}" if role else version, command)
+            for role, command in self._read_commands(node).items()
+        }
+
+    async def _create_node_container(self, node: Node, suffix: str, command: list[str], is_setup: bool = False) -> str:
+        """Create a container of the node's current image, and return its name."""
+        location, locations = self._adapter_arguments(node)
+        spec = containers.NodeContainerSpec(
+            name=f"{self._agent_container(node)}-{suffix}",
+            image=self._image(node),
+            pod=self._agent_container(node),
+            command=command,
+            variables=self._system.described("variables", location, locations),
+            directory=location.directory,
+            labels=resources.run_labels(self._run_name),
+            replaces_entry_point=is_setup,
+            launcher=self._find_launcher(node),
+        )
+        create = partial(containers.create_node_container, spec=spec)
+        await self._engine.call(f"create the container of {node}", create, ENGINE_DEADLINE_S, creates=True)
+        self._created[node].append(spec.name)
+        return spec.name
+
+    def _image(self, node: Node) -> str:
+        return str((node in self._upgraded and self._system.upgrade_image) or self._system.image)
+
+    async def upgrade(self, node: Node) -> str | None:
+        """Replace the node's containers with new ones on the same volume."""
+        if node in self._upgraded:
+            return None
+        await self.unexpected_exits(node)  # the old containers are not looked at again
+        running = await self._inspect_running(node)
+        await self.stop(node)
+        for role, state in (await self._call_roles("look at", node, containers.inspect_state)).items():
+            if (
+                self._current[node][role] in running
+                and state.exit_code is not None
+                and state.exit_code in CRASH_SIGNALS
+            ):
+                await self._record_exit(node, role, state.exit_code)  # it crashed while shutting down
+        self._upgraded.add(node)
+        await self._create_role_containers(node)
+        await self._stream_logs(node)
+        await self.start(node)
+        return f"{self._image(node)} {commands.format_commands(self._read_commands(node))}"
+
+    async def throttle(self, node: Node, quota_ms: float) -> None:
+        """Set the quota of each of the node's own containers, and make `observe` measure it."""
+        limit = partial(resources.limit_cpu, quota_us=int(quota_ms * 1000) or -1)
+        try:
+            await self._call_roles("limit the CPU time of", node, limit)
+        finally:
+            self._throttled |= {node}
+
+    async def observe(self, node: Node) -> NodeObservation:
+        """Add the CPU quota to the observation of a throttled node, and stop measuring it once it is lifted."""
+        observation = await super().observe(node)
+        if node not in self._throttled:
+            return observation
+        quotas = (await self._call_roles("measure", node, containers.read_cpu_quota)).values()
+        quota = max(quotas)._replace(throttled_ms=sum(quota.throttled_ms for quota in quotas))
+        if not quota.quota_ms:
+            self._throttled -= {node}
+        return replace(observation, measured=(*observation.measured, quota))

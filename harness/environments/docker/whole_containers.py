@@ -1,0 +1,306 @@
+"""Nodes that are whole containers of any image, which needs neither Python, nor iptables, nor a shell.
+
+    container of the agent ── one network namespace ── container of the node
+
+The agent runs in a container that shares the node's network, and injects network and memory faults as usual. All
+other faults go through the engine, which can signal every process of a container, even process 1.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import threading
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import closing, suppress
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from msgspec.structs import replace
+
+from splitbrain.harness.agent.logs import find_matches
+from splitbrain.harness.agent.measurements import (
+    MAX_LAST_LINES,
+    NO_ROLE,
+    CpuQuota,
+    Listener,
+    PortUse,
+    ProcessExit,
+    ProcessSample,
+)
+from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
+from splitbrain.harness.agent.processes.supervisor import MAX_LINE_BYTES
+from splitbrain.harness.agent.processes.tree import decode_exit_status
+from splitbrain.harness.environments.base import Capability, Node, NodeObservation
+from splitbrain.harness.environments.docker import containers
+from splitbrain.harness.environments.docker.base import EngineEnvironment
+from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, ContainerCommand, kill_commands
+from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
+from splitbrain.harness.errors import EnvironmentFailure
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+    from docker.types import CancellableStream
+
+_POLL_S = 0.1
+
+T = TypeVar("T")
+
+_LOG_FILE = "node.log"
+ENGINE_DEADLINE_S = 30.0
+
+
+class LogStream:
+    """Counts the bytes that a container prints from the Unix time `since` on, and passes its lines to `on_lines`."""
+
+    def __init__(self, client: DockerClient, container: str, since: float) -> None:
+        """Take ownership of the client, and start following."""
+        self.printed_bytes = 0
+        self.on_lines: Callable[[list[bytes]], None] = lambda lines: None
+        self._stream: CancellableStream[bytes] | None = None
+        self._closed = threading.Event()
+        threading.Thread(target=self._follow, args=(client, container, since), name="log", daemon=True).start()
+
+    def close(self) -> None:
+        """End the thread, without waiting for it."""
+        from docker.errors import DockerException
+
+        self._closed.set()
+        if self._stream is not None:
+            with suppress(DockerException, OSError, AttributeError):  # the stream has ended already
+                self._stream.close()
+
+    def _follow(self, client: DockerClient, container: str, since: float) -> None:
+        """Read one stream for each start of the container, since a stream ends when the container does."""
+        from docker.errors import DockerException
+
+        followed_start = 0.0
+        # If the engine fails, the next observation of the node reports it.
+        with closing(client), suppress(DockerException, OSError):
+            while not self._closed.is_set():
+                started = datetime.fromisoformat(client.api.inspect_container(container)["State"]["StartedAt"])
+                if started.timestamp() > followed_start:
+                    followed_start = started.timestamp()
+                    self._stream = client.api.logs(
+                        container, stream=True, follow=True, since=max(since, followed_start)
+                    )
+                    self._read(self._stream)
+                self._closed.wait(_POLL_S)
+
+    def _read(self, stream: CancellableStream[bytes]) -> None:
+        incomplete = b""
+        for chunk in stream:
+            if self._closed.is_set():
+                return
+            self.printed_bytes += len(chunk)
+            *lines, incomplete = (incomplete[:MAX_LINE_BYTES] + chunk).split(b"\n")
+            self.on_lines(lines)
+
+
+class UnmodifiedImageEnvironment(EngineEnvironment):
+    """Injects faults into whole containers. A subclass provides the containers of the nodes and of their agents."""
+
+    capabilities = frozenset(
+        {
+            *(Capability.PARTITION, Capability.CLIENTS),
+            *(Capability.PACKET_LOSS, Capability.PACKET_QUEUE, Capability.PACKET_DUPLICATE),
+            *(Capability.KILL, Capability.PAUSE, Capability.MEMORY),
+            *(Capability.CUSTOM, Capability.LOGS),
+        }
+    )
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the other base class
+        super().__init__(*arguments, **options)
+        self._known_stopped: set[str] = set()
+        """The containers that the harness has stopped or killed, or whose exit has already been recorded."""
+        self._exits: dict[Node, list[ProcessExit]] = {}
+        self._log_streams: dict[str, LogStream] = {}
+        self._line_handlers: dict[Node, Callable[[list[bytes]], None]] = {}
+        self._logs_since = 1.0
+        """The engine's Unix time when the run began. A container that was already running has older lines."""
+        self._nodes_with_commands: set[Node] = set()
+        """The nodes in whose containers `node.run` may have left processes."""
+
+    @abstractmethod
+    def _role_containers(self, node: Node) -> Mapping[str, str]:
+        """Return the name of the node's container for each role, or of its only one under `NO_ROLE`."""
+
+    def _log_containers(self, node: Node) -> Sequence[str]:
+        """Return the containers whose output makes up the node's log."""
+        return list(self._role_containers(node).values())
+
+    async def _call_container(self, action: str, name: str, work: Callable[[DockerClient, str], T]) -> T:
+        """Call `work(client, name)`. `action` describes the call in errors."""
+        return await self._engine.call(action, lambda client: work(client, name), ENGINE_DEADLINE_S)
+
+    def _select_containers(self, node: Node, role: str = NO_ROLE) -> Mapping[str, str]:
+        """Return the node's container of that role, if it has one, or all its containers for `NO_ROLE`."""
+        return {own: name for own, name in self._role_containers(node).items() if role in (NO_ROLE, own)}
+
+    async def _call_roles(
+        self, action: str, node: Node, work: Callable[[DockerClient, str], T], role: str = NO_ROLE
+    ) -> dict[str, T]:
+        """Call `work(client, container)` for each of `_select_containers`, and return the results by role."""
+        selected = self._select_containers(node, role)
+        results = await gather_all(self._call_container(f"{action} {node}", name, work) for name in selected.values())
+        return dict(zip(selected, results, strict=True))
+
+    async def _connect_agents(self) -> None:
+        self._logs_since = await self._engine.call("ask for the time", containers.read_engine_time)
+        await super()._connect_agents()
+
+    def _disconnect_agents(self) -> None:
+        super()._disconnect_agents()
+        while self._log_streams:
+            self._log_streams.popitem()[1].close()
+
+    async def _stream_logs(self, node: Node) -> list[LogStream]:
+        """Return a stream for each container of the node's log. Each is opened on first use."""
+        names = list(self._log_containers(node))
+        for name in names:
+            if name not in self._log_streams:
+                follow = partial(LogStream, container=name, since=self._logs_since)
+                stream = await self._engine.open(f"follow the log of {node}", follow)
+                if self._log_streams.setdefault(name, stream) is not stream:  # another task was faster
+                    stream.close()
+            if node in self._line_handlers:
+                self._log_streams[name].on_lines = self._line_handlers[node]
+        return [self._log_streams[name] for name in names]
+
+    async def start(self, node: Node) -> None:
+        await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
+        for name in self._role_containers(node).values():
+            await self._call_container(f"start {node}", name, containers.start)
+            self._known_stopped.discard(name)
+
+    async def stop(self, node: Node) -> None:
+        self._known_stopped.update(self._role_containers(node).values())
+        await self._call_roles("stop", node, containers.stop)
+
+    async def kill_role(self, node: Node, role: str) -> bool:
+        self._known_stopped.update(self._select_containers(node, role).values())
+        return any((await self._call_roles("kill", node, containers.kill, role)).values())
+
+    async def pause_role(self, node: Node, role: str) -> bool:
+        return any((await self._call_roles("pause", node, containers.pause, role)).values())
+
+    async def resume(self, node: Node) -> None:
+        await self._call_roles("resume", node, containers.resume)
+
+    async def _inspect_running(self, node: Node) -> dict[str, containers.ContainerState]:
+        """Return the state of each of the node's containers that is running or paused, by its name."""
+        names = self._role_containers(node)
+        states = await self._call_roles("look at", node, containers.inspect_state)
+        return {names[role]: state for role, state in states.items() if state.pid is not None}
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        """Run a command in the first of the node's own containers that is running. Else raises ProcessLookupError."""
+        states = await self._inspect_running(node)
+        container = next((name for name, state in states.items() if not state.paused), None)
+        if container is None:
+            raise ProcessLookupError(f"{node}: its container is {'paused' if states else 'not running'}")
+        self._nodes_with_commands.add(node)
+        mark = f"{self._token}-{secrets.token_hex(8)}"
+        variables = {**self._system.described("variables", *self._adapter_arguments(node)), MARK_VARIABLE: mark}
+        start = partial(ContainerCommand, container=container, command=command, variables=variables, stdin=stdin)
+        with closing(await self._engine.open(f"run a command on {node}", start)) as running:
+            try:
+                # Shielded, or a cancellation would wait for the thread, which ends only when the command is closed.
+                await asyncio.shield(run_in_thread("docker", running.wait, timeout_s))
+            except TimeoutError:
+                result, kill = running.result(), partial(kill_commands, agent=self._agent_container(node), mark=mark)
+                with suppress(EnvironmentFailure):  # a fault may kill the container meanwhile; else the teardown will
+                    await self._call_container(f"kill a command on {node}", container, kill)
+                return result._replace(status=None)
+            except OSError as error:
+                raise EnvironmentFailure(f"docker: run a command on {node}: {error}") from error
+            return running.result()
+
+    async def observe(self, node: Node) -> NodeObservation:
+        """Return the agent's observation, with the container's pid and pause state, and without a CPU quota.
+
+        The container itself stands for whatever listens on the node's port.
+        """
+        observation, names = await super().observe(node), self._role_containers(node)
+        running = await self._inspect_running(node)
+        pid = next((state.pid for state in running.values()), None)
+        paused = pid is not None and all(state.paused for state in running.values())
+        # The quota is that of the agent's own container.
+        measured = tuple(
+            measurement for measurement in observation.measured if not isinstance(measurement, CpuQuota | PortUse)
+        )
+        # The agent shares only the network, so it sees the listening socket but not the process that owns it.
+        listeners = observation.get(PortUse).listeners
+        if listeners and pid:
+            listeners = (Listener(pid, next(iter(running)), is_stopped=paused),)
+        roles = {
+            role: NodeObservation(running[name].pid, running[name].paused) if name in running else NodeObservation()
+            for role, name in names.items()
+            if role != NO_ROLE
+        }
+        return replace(observation, pid=pid, paused=paused, measured=(PortUse(listeners), *measured), roles=roles)
+
+    async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
+        return ()  # all processes of a container exit with its main process
+
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        """Record each container's exit if it is new and the harness did not cause it. Return all such exits so far."""
+        for role, name in self._role_containers(node).items():
+            was_stopped = name in self._known_stopped  # it may be started again while the engine answers
+            state = await self._call_container(f"look at {node}", name, containers.inspect_state)
+            if state.exit_code is not None and not was_stopped and name not in self._known_stopped:
+                self._known_stopped.add(name)
+                await self._record_exit(node, role, state.exit_code)
+        return self._exits.get(node, ())
+
+    async def _record_exit(self, node: Node, role: str, status: int) -> None:
+        """Record an exit of the role's container as unexpected, with its last lines."""
+        lines = tuple(await self._read_last_lines(node, [self._role_containers(node)[role]], MAX_LAST_LINES))
+        ending = decode_exit_status(0, status)._replace(last_lines=lines, role=role or None)
+        self._exits.setdefault(node, []).append(ending)
+
+    async def last_log_line(self, node: Node) -> str | None:
+        return next(iter(await self._read_last_lines(node, self._log_containers(node), 1)), None)
+
+    async def _read_last_lines(self, node: Node, names: Sequence[str], count: int) -> Sequence[str]:
+        read = partial(containers.last_log_lines, names=names, count=count)
+        return await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
+
+    async def sample_process(self, node: Node) -> ProcessSample:
+        streams, running = await self._stream_logs(node), await self._inspect_running(node)
+        is_paused = bool(running) and all(state.paused for state in running.values())
+        return ProcessSample(bool(running), is_paused, sum(stream.printed_bytes for stream in streams))
+
+    async def _count_printed_bytes(self, node: Node) -> int:
+        """Read the whole log, because the streams lag behind and may miss a short life of a container."""
+        count = partial(containers.count_log_bytes, names=self._log_containers(node), since=self._logs_since)
+        return await self._engine.call(f"read the log of {node}", count, ENGINE_DEADLINE_S)
+
+    def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
+        loop = asyncio.get_running_loop()
+
+        async def subscribe(node: Node) -> None:
+            def match(lines: list[bytes]) -> None:  # in the stream's thread
+                for pattern, line in find_matches(lines, patterns).items():
+                    with suppress(RuntimeError):  # the loop is closed
+                        loop.call_soon_threadsafe(notify, node, pattern, line)
+
+            self._line_handlers[node] = match
+            await self._stream_logs(node)
+
+        for node in self.nodes:
+            self.spawn(subscribe(node))
+
+    async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
+        """Copy the file through the agent, except for `node.log`, which is the engine's log of the containers."""
+        if name == _LOG_FILE:
+            names, patterns = self._log_containers(node), self._system.fatal_log_patterns
+            save = partial(
+                containers.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
+            )
+            await self._engine.call(f"read the log of {node}", save, ENGINE_DEADLINE_S)
+        else:
+            await super()._fetch_file(node, name, target)

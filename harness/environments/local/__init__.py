@@ -1,0 +1,1 @@
+"""The `local` environment: processes of this machine, in private namespaces."""

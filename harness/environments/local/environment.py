@@ -1,0 +1,282 @@
+"""The `local` environment: nodes are processes of this machine, in a private namespace (`local.namespaces`).
+
+Each node, with its agent, has a network namespace of its own in there (`local.network`), so it can run any
+program. It also has a private /tmp (`local.mounts`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+from typing import ClassVar, TypeVar
+
+import msgspec
+
+from splitbrain.harness.agent.layers import remove_leftovers
+from splitbrain.harness.agent.mounts import unmount
+from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
+from splitbrain.harness.environments.base import Capability, Node
+from splitbrain.harness.environments.local import mounts, namespaces, users
+from splitbrain.harness.environments.local.network import NodeNetworks
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.real.environment import AgentEnvironment
+from splitbrain.harness.environments.real.rpc import Channel
+from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread, run_program
+from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
+from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.commands import Commands, read_setup_commands, read_start_commands
+
+T = TypeVar("T")
+
+_PREFIX = "splitbrain-local-"
+_SHARED_MEMORY = "/dev/shm"
+"""Nodes with libfaketime get their own, because it leaves files there when a process is killed."""
+_SHARED_MEGABYTES = 64
+_MOUNT_TIMEOUT_S = 10.0
+_NAMESPACE_TIMEOUT_S = 30.0
+
+
+class LocalEnvironment(AgentEnvironment):
+    """Real processes behind a real packet filter, without root and without containers."""
+
+    name: ClassVar[str] = "local"
+    capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}
+
+    def __init__(
+        self,
+        nodes: tuple[Node, ...],
+        say: Callable[[str], None],
+        system: System,
+        directory: Path | None = None,
+        disk_megabytes: int | None = None,
+        clock: str = "node",
+        layers: Collection[str] = (),
+    ) -> None:
+        """Nodes keep their files under `directory`, which stays; by default in a temporary one, which is removed."""
+        super().__init__(nodes, say, system, disk_megabytes, clock, layers)
+        self._directory = directory
+        self._scratch: ScratchDirectory | None = None
+        self._disks: list[str] = []
+        self._networks: NodeNetworks | None = None
+        self._private_tmps: dict[Node, mounts.PrivateTmp] = {}
+        self._aliases: Path | None = None
+        """The directory in which the nodes' directories are mounted a second time, if other users need that."""
+
+    @classmethod
+    def why_unavailable(cls) -> str | None:
+        return namespaces.why_unavailable()
+
+    async def setup(self) -> None:
+        """See `Machines.setup`. Raises `UsageError` outside the private namespace, or if the program is missing."""
+        if not namespaces.is_inside():
+            raise UsageError(
+                "the local environment only works in its own namespace: start it with namespaces.reexecute"
+            )
+        await self.reclaim_unrecorded(self.say)
+        self._networks = await self._create_networks()
+        root = await asyncio.to_thread(self._prepare_directories)
+        for node, address in zip(self.nodes, self._networks.addresses, strict=True):
+            self._locations[node] = NodeLocation(node, address, self._system.port, str(root / node), sys.executable)
+        self._require_programs()
+        if self._disk_megabytes is not None:
+            await gather_all(
+                self._mount_disk(location.data, self._disk_megabytes) for location in self._locations.values()
+            )
+        if self._uses_faketime:
+            await self._mount_disk(_SHARED_MEMORY, _SHARED_MEGABYTES)
+        await gather_all(map(self._create_private_tmp, self.nodes))
+        await self._connect_agents()
+        await self._layers.install()
+        if self._layers.has_disk:
+            await gather_all(map(self._share_disk, self.nodes))
+        await gather_all(self._start_first_time(node) for node in self.nodes)
+
+    def _require_programs(self) -> None:
+        """Raise `UsageError` if a node's program is not installed. Unlike containers, this machine may lack it.
+
+        Setup commands may create any program, so with them only the first of these is checked.
+        """
+        location, locations = self._adapter_arguments(self.nodes[0])
+        setup = read_setup_commands(self._system, location, locations)
+        for program, *_ in setup[:1] or read_start_commands(self._system, location, locations).values():
+            if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{location.directory}") is None:
+                packages = " ".join(self._system.packages)
+                hint = f": install the Debian package {packages}" if packages else ""
+                raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
+
+    async def _create_networks(self) -> NodeNetworks:
+        """Create a network namespace for each node, joined by a bridge. Raises `UsageError` if the kernel refuses."""
+        try:
+            return await run_in_thread("networks", lambda: NodeNetworks(len(self.nodes)), _NAMESPACE_TIMEOUT_S)
+        except OSError as error:
+            reason = f"the kernel provides no bridge with {len(self.nodes)} network namespaces ({error.strerror})"
+            raise UsageError(f"{reason}: load its modules bridge and veth, or choose another environment") from error
+
+    def _prepare_directories(self) -> Path:
+        """Create the nodes' directories, in a scratch directory if none was given. Return where nodes see them.
+
+        A program that switches to another user could not reach a directory below a private one, such as /root.
+        """
+        if self._directory is None:
+            self._scratch = ScratchDirectory(_PREFIX)
+            root = self._scratch.path
+        else:
+            root = self._directory.resolve()
+        directories = [root / node for node in self.nodes]
+        # The built-in Raft never switches.
+        may_switch_user = users.has_other_users() and not self._system.supports_simulation
+        try:
+            for directory in directories:
+                directory.mkdir(parents=True, exist_ok=True)
+            if may_switch_user and not mounts.is_reachable_by_all(directories[0]):
+                self._aliases = mounts.mount_aliases(directories)
+        except OSError as error:
+            raise EnvironmentFailure(f"cannot prepare the nodes' directories in {root}: {error.strerror}") from error
+        return self._aliases or root
+
+    async def _create_private_tmp(self, node: Node) -> None:
+        """Create the node's mount namespace. It copies the current mounts, so all others must exist already."""
+        self._private_tmps[node] = await _change_mounts(node, mounts.PrivateTmp)
+        await self._show_machine_tmp(node)
+
+    async def _show_machine_tmp(self, node: Node) -> None:
+        """Show the node what is in the machine's /tmp now. The adapter may have put something there for it."""
+        if (private_tmp := self._private_tmps.get(node)) is not None:
+            await _change_mounts(node, private_tmp.show_machine_entries)
+
+    async def _start_processes(self, node: Node, commands: Commands) -> None:
+        await self._show_machine_tmp(node)
+        await super()._start_processes(node, commands)
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        await self._show_machine_tmp(node)
+        return await super()._execute(node, command, stdin, timeout_s)
+
+    async def _open_channel(self, node: Node, command: list[str]) -> Channel:
+        assert self._networks is not None
+        location = self._locations[node]
+        prefix = [*self._networks.command_prefix(location.address), *self._private_tmps[node].command_prefix()]
+        return await asyncio.to_thread(PipeChannel, [*prefix, *command], Path(location.directory, "agent.log"))
+
+    async def _mount_disk(self, data: str, megabytes: int) -> None:
+        """Mount a tmpfs, visible only in the namespace; the kernel removes it with the namespace."""
+        await asyncio.to_thread(Path(data).mkdir, parents=True, exist_ok=True)
+        options = f"size={megabytes}m,mode=0700"
+        await run_program("mount", "-t", "tmpfs", "-o", options, "splitbrain", data, deadline_s=_MOUNT_TIMEOUT_S)
+        self._disks.append(data)
+
+    async def _share_disk(self, node: Node) -> None:
+        """Show the node's disk layer to this process too, since an adapter may open the files of a local node."""
+        await self._call_agent(node, "share_disk", pid=os.getpid())
+        self._disks.append(self._locations[node].data)
+
+    async def _unmount_disks(self) -> None:
+        while self._disks:
+            await asyncio.to_thread(unmount, Path(self._disks.pop()))
+
+    async def _release_directories(self) -> None:
+        """Close the nodes' mount namespaces, remove the aliases, and make the nodes' files removable for the user."""
+        while self._private_tmps:
+            self._private_tmps.popitem()[1].close()
+        if self._aliases is not None:
+            aliases, self._aliases = self._aliases, None
+            unmount(aliases)
+        await self.reclaim(self.cleanup_record(), self.say)
+
+    def _kept_directories(self) -> list[str]:
+        """Return the directories of the nodes, if they stay after the run."""
+        return [] if self._directory is None else [str(self._directory.resolve() / node) for node in self.nodes]
+
+    async def teardown(self) -> bool:
+        await self._begin_teardown()
+        clean = True
+        for step in (self._clean_up_nodes, self._unmount_disks, self._release_directories, self._remove_scratch):
+            try:
+                await step()
+            except (EnvironmentFailure, OSError) as error:
+                self.say(f"teardown: {error}")
+                clean = False
+        self._disconnect_agents()
+        if self._networks is not None:
+            self._networks.close()
+            self._networks = None
+        return clean
+
+    async def _describe_leftovers(self) -> str:
+        return f"its processes end with this one, and {HEAL_HINT}"
+
+    def cleanup_record(self) -> Mapping[str, object]:
+        return {"directories": self._kept_directories()}  # the kernel removes the namespace and everything in it
+
+    @classmethod
+    async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
+        directories = msgspec.convert(record.get("directories", []), list[str])
+        await asyncio.to_thread(users.restore_ownership, directories)
+        for directory in directories:
+            await asyncio.to_thread(remove_leftovers, Path(directory))
+
+    @classmethod
+    async def reclaim_unrecorded(cls, say: Callable[[str], None]) -> None:
+        await asyncio.to_thread(remove_abandoned, _PREFIX, say)
+
+    async def _remove_scratch(self) -> None:
+        if self._scratch is not None:
+            scratch, self._scratch = self._scratch, None
+            await asyncio.to_thread(scratch.remove)
+
+    async def fetch(self, directory: Path) -> None:
+        """See `Machines.fetch`. Usually the files have been in the right place from the start."""
+        for node in self._links:  # a node without an agent was never started
+            location = self._locations[node]
+            (directory / node).mkdir(parents=True, exist_ok=True)
+            for source in (Path(location.directory, name) for name in self._system.logs):
+                try:
+                    await asyncio.to_thread(shutil.copyfile, source, directory / node / source.name)
+                except shutil.SameFileError:
+                    continue
+                except OSError as error:
+                    self.say(f"{node}: no {source.name}: {error.strerror}")
+
+
+async def _change_mounts(node: Node, work: Callable[[], T]) -> T:
+    """Return the result of `work`, which moves its thread into the node's mount namespace."""
+    try:
+        return await run_in_thread("mounts", work, _NAMESPACE_TIMEOUT_S)
+    except OSError as error:
+        raise EnvironmentFailure(f"{node}: cannot prepare a private /tmp: {error.strerror or 'timeout'}") from error
+
+
+class PipeChannel:
+    """The stdin and stdout of an agent that is a child of this process; see `rpc.Channel`."""
+
+    def __init__(self, command: list[str], log: Path) -> None:
+        """Start the agent with `command`, appending its stderr to `log`."""
+        with log.open("ab") as errors:
+            # In its own session, because Ctrl-C in a terminal is for the harness, which needs the agent to clean up.
+            self._process = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, start_new_session=True, bufsize=0
+            )
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._input = self._process.stdin
+        self._output = self._process.stdout.fileno()
+
+    def send(self, data: bytes) -> None:
+        try:
+            self._input.write(data)
+        except ValueError as error:  # closed meanwhile
+            raise BrokenPipeError(str(error)) from error
+
+    def receive(self) -> bytes:
+        return os.read(self._output, 1 << 16)
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.wait()
+        self._input.close()

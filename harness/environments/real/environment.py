@@ -1,0 +1,664 @@
+"""The base class of environments with real nodes, in which an agent beside each node carries out all actions.
+
+The subclasses for `local`, `docker` and `ssh` provide the machines and the channels to their agents.
+"""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import json
+import secrets
+import subprocess
+import threading
+import time
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path, PurePosixPath
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from splitbrain.harness.agent.libfaketime import FILE as FAKETIME_FILE
+from splitbrain.harness.agent.measurements import KINDS, NO_ROLE, Listener, ProcessExit, ProcessSample
+from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ipv6
+from splitbrain.harness.agent.network.shaping import Traffic
+from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
+from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE
+from splitbrain.harness.environments import clock_modes
+from splitbrain.harness.environments.base import (
+    Capability,
+    ClockSetting,
+    Connection,
+    DiskSetting,
+    Environment,
+    Grudge,
+    Node,
+    NodeObservation,
+    OutputRange,
+    PacketFilter,
+    Pair,
+)
+from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
+from splitbrain.harness.environments.location import NodeLocation, attach_runner, describe_failure, describe_status
+from splitbrain.harness.environments.real.layers import NodeLayers
+from splitbrain.harness.environments.real.network import AddressBook, connect
+from splitbrain.harness.environments.real.rpc import AgentLink, Channel
+from splitbrain.harness.environments.real.runtime import AsyncioRuntime
+from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.commands import (
+    Commands,
+    defines_upgrade_command,
+    format_commands,
+    read_setup_commands,
+    read_start_commands,
+    read_upgraded_commands,
+)
+from splitbrain.harness.systems.fault_lifecycle import CustomFaultCalls, FaultMethods
+from splitbrain.harness.systems.membership import Members, next_member_name
+from splitbrain.harness.systems.timeouts import describe_setting
+
+CHAIN_PREFIX = "SB"
+"""The prefix of all our iptables chains."""
+
+_CUT_LEAD_NS = 50_000_000
+"""How far ahead a cut is scheduled, so that every agent has received its part by then."""
+
+_FIRST_QUEUE = 7000
+"""Queues are numbered by node, because nodes may share a network namespace. Other software is unlikely to use these."""
+
+_FIRST_REPLY_TIMEOUT_S = 60.0
+
+_TRAFFIC_SAMPLE_S = 0.25
+"""How long to watch traffic to find out which nodes communicate."""
+
+_TRACE_WAIT_S = 0.02
+"""How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
+
+_SHUTDOWN_TIMEOUT_S = 30.0
+"""How long the old version may take to exit before an upgrade kills it. Kubernetes allows the same."""
+_SHUTDOWN_POLL_S = 0.05
+
+_COMMAND_POLL_S = (0.005, 0.1)
+"""The shortest and the longest time between two requests for the result of a command."""
+
+_COMMAND_MARGIN_S = 90.0
+"""How much longer than its timeout a command may take to report, which includes reconnecting to the agent."""
+
+_PROBE_TIMEOUT_S = 0.05
+_PROBE_POLL_S = 0.005
+
+
+class _FilterRequest(msgspec.Struct, frozen=True):
+    """A request to an agent for a packet filter. `timed` filters take effect on all nodes at the same moment."""
+
+    verb: str
+    arguments: Mapping[str, object]
+    timed: bool = True
+
+
+class AgentEnvironment(AsyncioRuntime, Environment):
+    """Nodes with agents. A subclass fills `_locations` and opens the channels."""
+
+    attempts = 5
+    """How many attempts a request makes to reach an agent before the node's machine counts as lost (as in Jepsen)."""
+
+    def __init__(
+        self,
+        nodes: tuple[Node, ...],
+        say: Callable[[str], None],
+        system: System,
+        disk_megabytes: int | None = None,
+        clock: str = "node",
+        layers: Collection[str] = (),
+    ) -> None:
+        """`disk_megabytes` is the size of a tmpfs for each node's data, which a fault may fill.
+
+        Without it, the node's file layer simulates a full disk. `clock` is one of `clock_modes.CLOCKS`.
+        `layers` names the faults, `disk` and `clock`, that a layer beside each node has to inject.
+        """
+        AsyncioRuntime.__init__(self)
+        Environment.__init__(self, nodes, say)
+        self._system = system
+        self._disk_megabytes = disk_megabytes
+        if clock not in clock_modes.CLOCKS:
+            raise UsageError(f"--clock {clock}: unknown; choose from {', '.join(clock_modes.CLOCKS)}")
+        self._uses_faketime = clock == clock_modes.LIBFAKETIME
+        if self._uses_faketime:
+            self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
+        self._faketime_variables: dict[Node, dict[str, str]] = {}
+        self._layers = NodeLayers(self, self._call_agent, self._count_printed_bytes, layers, clock, system.logs)
+        if (reason := self.why_no_layers(system.service)) is not None:
+            for layer in layers:
+                self._layers.rule_out(layer, reason)
+        self.members = Members(self, system)
+        self.custom_faults = CustomFaultCalls(self, FaultMethods(self, system).call)
+        self._token = secrets.token_hex(4)
+        self._locations: dict[Node, NodeLocation] = {}
+        self._links: dict[Node, AgentLink] = {}
+        self._installed_filters: dict[str, dict[Node, _FilterRequest]] = {}
+        self._address_book = AddressBook({}, {})
+        self._grudge: Grudge = {}
+        self._followed_kinds: list[str] = []
+        self._roles: set[str] = set()
+        self._upgraded: set[Node] = set()
+        if self._find_upgrade_obstacle() is not None:
+            self.capabilities = self.capabilities - {Capability.UPGRADE}
+        self._followed_patterns: list[str] = []
+
+    @abstractmethod
+    async def _open_channel(self, node: Node, command: list[str]) -> Channel:
+        """Start the agent on the node's machine with this command, and return a channel to it."""
+
+    async def _connect_agents(self) -> None:
+        """Connect to the agent of every node, and restrict `capabilities` to what is possible everywhere.
+
+        Also queries the nodes' addresses and, if it is used, finds libfaketime. Raises `UsageError` if that is missing.
+        """
+        for node in self.nodes:
+            self._links[node] = AgentLink(
+                node, partial(self._open_channel, node, self._agent_command(node)), self.attempts
+            )
+        # The first reply is slow when many containers start at the same time.
+        requests = (link.call("capabilities", {}, _FIRST_REPLY_TIMEOUT_S) for link in self._links.values())
+        replies = await gather_all(requests)
+        for support in replies:
+            assert isinstance(support, dict)
+            self.capabilities -= frozenset(Capability(name) for name, possible in support.items() if not possible)
+        await self._refresh_addresses()
+        if self._uses_faketime:
+            await gather_all(self._find_faketime(node) for node in self.nodes)
+
+    async def _refresh_addresses(self) -> None:
+        """Query the current addresses of all nodes. IPv6 addresses can change during a run."""
+        discovered = msgspec.convert(
+            await gather_all(self._call_agent(node, "addresses") for node in self.nodes), list[Addresses]
+        )
+        primary = {node: location.address for node, location in self._locations.items()}
+        self._address_book = AddressBook(primary, dict(zip(self.nodes, discovered, strict=True)))
+
+    async def _find_faketime(self, node: Node) -> None:
+        """Store the variables that enable libfaketime on the node. Raises `UsageError` if it is not installed there."""
+        variables = await self._call_agent(node, "faketime")
+        if variables is None:
+            raise UsageError(f"--clock libfaketime: not found on {node}: install the package libfaketime there")
+        self._faketime_variables[node] = msgspec.convert(variables, dict[str, str])
+
+    async def find_obstacles(self) -> Mapping[str, str]:
+        obstacles = {**await self._find_partition_obstacle(), **await self._find_clock_obstacle()}
+        for layer, problem in self._layers.obstacles.items():
+            obstacles |= dict.fromkeys(LAYER_CAPABILITIES[layer], problem)
+        if (reason := self._find_upgrade_obstacle() or await self._check_upgraded_commands()) is not None:
+            obstacles[Capability.UPGRADE] = reason
+        return obstacles
+
+    def _find_upgrade_obstacle(self) -> str | None:
+        """Return why the system has no second version that can run here; None if it has one."""
+        if defines_upgrade_command(self._system):
+            return None
+        hint = "define `upgrade_command`, or set `image` and `upgrade_image` and use --env docker"
+        return f"{self._system.name} has no second version: {hint}"
+
+    async def _check_upgraded_commands(self) -> str | None:
+        """Return what is wrong with the commands of the new version, so that no node is stopped in vain."""
+        for node in self.nodes:
+            try:
+                commands = read_upgraded_commands(self._system, *self._adapter_arguments(node))
+            except UsageError as error:
+                return str(error)
+            for program, *_ in commands.values():
+                if await self._lacks_program(node, program):
+                    return f"`upgrade_command` needs {short(program)}, which is not installed on {node}"
+        return None
+
+    async def _lacks_program(self, node: Node, program: str) -> bool:
+        """Return whether the node is known to lack the program."""
+        result = await self._execute(node, ["sh", "-c", 'command -v "$0"', program], "", _FIRST_REPLY_TIMEOUT_S)
+        return bool(result.status)
+
+    async def _find_partition_obstacle(self) -> Mapping[str, str]:
+        """Return why partitions would leak, keyed by capability: a node cannot filter its peers' IPv6. Else empty."""
+        await self._refresh_addresses()
+        for node in self.nodes if Capability.PARTITION in self.capabilities else ():
+            ipv6_address = next(
+                filter(is_routable_ipv6, self._address_book.source_addresses(set(self.nodes) - {node})), None
+            )
+            if ipv6_address is not None and not await self._call_agent(node, "filters_ipv6"):
+                problem = f"a peer of {node} has the IPv6 address {ipv6_address}, but ip6tables does not work on {node}"
+                return {Capability.PARTITION: f"{problem}: install it there, or turn IPv6 off"}
+        return {}
+
+    async def _find_clock_obstacle(self) -> Mapping[str, str]:
+        """Return why libfaketime cannot set some node's clock, keyed by capability. Empty if it can, or is not used."""
+        if not self._uses_faketime:
+            return {}
+        reasons = await self.on_all(self.nodes, lambda node: self._call_agent(node, "clock_obstacle"))
+        problems = [f"{node}: {reason}" for node, reason in reasons.items() if reason]
+        return {Capability.CLOCK: problems[0]} if problems else {}
+
+    def _agent_command(self, node: Node) -> list[str]:
+        location = self._locations[node]
+        return [
+            *(location.python, "-P", "-m", "splitbrain.harness.agent", "--directory", location.directory),
+            *("--prefix", self._chain_prefix(node), "--control-port", str(self._control_port(node))),
+            *("--address", location.address, "--port", str(location.port), "--probe-port", str(location.probe_port)),
+            *("--queue-number", str(_FIRST_QUEUE + self.nodes.index(node))),
+        ]
+
+    def _chain_prefix(self, node: Node) -> str:
+        """Return the prefix of the node's iptables chains."""
+        return f"{CHAIN_PREFIX}-{self._token}-{node}"
+
+    def _control_port(self, node: Node) -> int:
+        """Return the port through which the harness reaches the machine, which no rule may cut; 0 if there is none."""
+        return 0
+
+    def address(self, node: Node) -> tuple[str, int]:
+        """Return the host and port at which the harness reaches the node."""
+        return self._locations[node].address, self._locations[node].port
+
+    def location(self, node: Node) -> NodeLocation:
+        host, port = self.address(node)
+        return self._with_runner(replace(self._locations[node], address=host, port=port))
+
+    def _with_runner(self, location: NodeLocation) -> NodeLocation:
+        return attach_runner(location, partial(self._run_command, location.name))
+
+    def _adapter_arguments(self, node: Node) -> tuple[NodeLocation, list[NodeLocation]]:
+        """Return `node` and `nodes` for the methods that describe a node, with the addresses that peers use."""
+        # Not in the order of `_locations`, which is that in which the machines became ready.
+        locations = {name: self._with_runner(self._locations[name]) for name in self.nodes}
+        return locations[node], list(locations.values())
+
+    async def connect(self, node: Node, timeout_s: float) -> Connection:
+        return await connect(node, self.address(node), timeout_s)
+
+    async def _start_first_time(self, node: Node) -> None:
+        """Write the node's files, reset its clock and disk settings, run its setup commands, and start it."""
+        await self._write_files(node)
+        if patterns := self._system.fatal_log_patterns:
+            await self._write_node_file(node, KEPT_PATTERNS_FILE, json.dumps(list(patterns)))
+        await self.set_clock(node, ClockSetting())
+        await self.set_disk(node, DiskSetting())
+        await self._run_setup_commands(node)
+        await self.start(node)
+
+    async def _run_setup_commands(self, node: Node) -> None:
+        """Run the adapter's setup commands in order. Raises `EnvironmentFailure` for the first one that fails."""
+        timeout_s = self._system.startup_timeout_s
+        for command in read_setup_commands(self._system, *self._adapter_arguments(node)):
+            status, stdout, stderr = await self._run_setup_command(node, command, timeout_s)
+            if status != 0:
+                too_slow = f"did not finish within {timeout_s:g} s ({describe_setting('startup_timeout')})"
+                outcome = too_slow if status is None else describe_status(status)
+                failure = describe_failure(command, outcome, stdout, stderr)
+                raise EnvironmentFailure(f"{node}: the setup command {failure}")
+
+    async def _run_setup_command(self, node: Node, command: list[str], timeout_s: float) -> CommandResult:
+        """Run one setup command, and append its output to the node's log."""
+        result = await self._execute(node, command, "", timeout_s)
+        outputs = [output.removesuffix("\n") + "\n" for output in (result.stdout, result.stderr) if output]
+        await self._call_agent(node, "append_log", text="".join(outputs))
+        return result
+
+    async def _write_files(self, node: Node) -> None:
+        """Write the files that the system's adapter defines for the node, through its agent."""
+        for name, text in self._system.described("files", *self._adapter_arguments(node)).items():
+            await self._call_agent(node, "write", name=name, text=text)
+
+    async def _clean_up_nodes(self) -> None:
+        """Have the agents kill all their processes and remove all their packet filters."""
+        await gather_all(self._call_agent(node, "end") for node in self._links)
+
+    def _disconnect_agents(self) -> None:
+        for link in self._links.values():
+            link.close()
+        self._links.clear()
+
+    async def _call_agent(self, node: Node, verb: str, **arguments: object) -> object:
+        """Send a request to the node's agent and return the reply. Raises `EnvironmentFailure`."""
+        link = self._links.get(node)
+        if link is None:
+            raise EnvironmentFailure(f"{node}: {verb}: no agent is running there")
+        return await link.call(verb, arguments)
+
+    # -- processes
+
+    async def start(self, node: Node) -> None:
+        await self._start_processes(node, self._read_commands(node))
+
+    def _read_commands(self, node: Node) -> Commands:
+        """Ask the adapter for the commands of the node's current version, and note their roles."""
+        is_upgraded = node in self._upgraded
+        read = read_upgraded_commands if is_upgraded else read_start_commands
+        commands = read(self._system, *self._adapter_arguments(node))
+        self._roles |= commands.keys() - {NO_ROLE}
+        return commands
+
+    async def _start_processes(self, node: Node, commands: Commands) -> None:
+        for role, command in commands.items():
+            await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
+
+    def roles(self) -> Collection[str]:
+        return sorted(self._roles)
+
+    async def upgrade(self, node: Node) -> str | None:
+        """See `FaultActions.upgrade`. The shutdown is polled, because it may take longer than an agent may block."""
+        if node in self._upgraded:
+            return None
+        await self._call_agent(node, "terminate")
+        deadline_ns = self.now_ns() + int(_SHUTDOWN_TIMEOUT_S * 1e9)
+        while (await self.sample_process(node)).is_running:
+            if self.now_ns() >= deadline_ns:
+                self.say(f"{node} did not exit within {_SHUTDOWN_TIMEOUT_S:.0f} s of SIGTERM: killing it to upgrade it")
+                break
+            await self.sleep(_SHUTDOWN_POLL_S)
+        await self.kill(node)  # also whatever the main process has left
+        self._upgraded.add(node)
+        commands = self._read_commands(node)
+        await self._start_processes(node, commands)
+        return format_commands(commands)
+
+    def _node_variables(self, node: Node) -> dict[str, str]:
+        """Return the environment variables that the node's process gets in addition to those of its agent."""
+        system_variables = self._system.described("variables", *self._adapter_arguments(node))
+        return {**system_variables, **self._faketime_variables.get(node, {})}
+
+    async def stop(self, node: Node) -> None:
+        await self._call_agent(node, "stop")
+
+    async def kill(self, node: Node) -> bool:
+        return await self.kill_role(node, NO_ROLE)
+
+    async def kill_role(self, node: Node, role: str) -> bool:
+        # The id lets the agent tell a retry after a lost reply from a second kill, which finds no process.
+        return await self._call_agent(node, "kill", request=secrets.token_hex(8), role=role) is not None
+
+    async def pause(self, node: Node) -> bool:
+        return await self.pause_role(node, NO_ROLE)
+
+    async def pause_role(self, node: Node, role: str) -> bool:
+        return await self._call_agent(node, "pause", role=role) is not None
+
+    async def resume(self, node: Node) -> None:
+        await self._call_agent(node, "resume")
+
+    async def slow(self, node: Node, share: float) -> None:
+        await self._call_agent(node, "slow", share=share)
+
+    async def consume_memory(self, node: Node, megabytes: int) -> None:
+        await self._call_agent(node, "memory", megabytes=megabytes)
+
+    # -- commands
+
+    def _run_command(
+        self, node: Node, command: list[str], stdin: str, timeout_s: float
+    ) -> subprocess.CompletedProcess[str]:
+        """Carry out `NodeLocation.run`, which adapters call from their own threads."""
+        if threading.current_thread() is self._loop_thread:
+            raise UsageError(
+                f"--system {self._system.name}: `node.run` cannot be called from a method that describes a node, such "
+                "as `command` or `files`: use `setup_commands` or `form`"
+            )
+        execute = partial(self._execute, node, command, stdin, timeout_s)
+        result = self._call_from_thread(execute, timeout_s + _COMMAND_MARGIN_S)
+        if result.status is None:
+            raise subprocess.TimeoutExpired(command, timeout_s, result.stdout, result.stderr)
+        return subprocess.CompletedProcess(command, result.status, result.stdout, result.stderr)
+
+    async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
+        """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""
+        name, variables = secrets.token_hex(8), self._system.described("variables", *self._adapter_arguments(node))
+        await self._call_agent(
+            node, "start_command", name=name, command=command, variables=variables, stdin=stdin, timeout_s=timeout_s
+        )
+        (shortest_s, longest_s), began_ns = _COMMAND_POLL_S, self.now_ns()
+        while (reply := await self._call_agent(node, "command_result", name=name)) is None:
+            waited_s = (self.now_ns() - began_ns) / 1e9
+            if waited_s > timeout_s + _COMMAND_MARGIN_S / 2:
+                raise EnvironmentFailure(f"{node}: {command[0]} could not be killed after its timeout")
+            await self.sleep(min(longest_s, shortest_s + waited_s / 10))
+        await self._call_agent(node, "discard_command", name=name)
+        return msgspec.convert(reply, CommandResult)
+
+    # -- network
+
+    async def cut(self, grudge: Grudge) -> None:
+        """Drop packets from every address of the grudge's sources. The addresses are queried again first."""
+        self._grudge = grudge
+        if grudge:
+            await self._refresh_addresses()
+        filters = {node: self._address_book.source_addresses(sources) for node, sources in grudge.items() if sources}
+        await self._set_filters(
+            PacketFilter.CUT, {node: _FilterRequest("drop", {"sources": sources}) for node, sources in filters.items()}
+        )
+
+    async def isolate(self, node: Node | None) -> None:
+        peers = [peer for peer in self.nodes if peer != node]
+        grudge = {} if node is None else {node: peers, **{peer: [node] for peer in peers}}
+        sources = {destination: self._address_book.source_addresses(dropped) for destination, dropped in grudge.items()}
+        await self._set_filters(
+            PacketFilter.ISOLATE,
+            {
+                destination: _FilterRequest("drop", {"sources": sources[destination]}, timed=False)
+                for destination in sources
+            },
+        )
+
+    async def cut_clients(self, nodes: Iterable[Node]) -> None:
+        peers = [location.address for location in self._locations.values()]
+        ports = {node: self._locations[node].port for node in nodes}
+        await self._set_filters(
+            PacketFilter.CUT_CLIENTS,
+            {node: _FilterRequest("drop_clients", {"peers": peers, "port": port}) for node, port in ports.items()},
+        )
+
+    async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
+        filters = {}
+        for node, shaping in traffic.items():
+            sources = [location.address for peer, location in self._locations.items() if peer != node]
+            request = {"sources": sources, "traffic": dataclasses.asdict(shaping), "seed": 0}
+            filters[node] = _FilterRequest("shape", request, timed=False)
+        await self._set_filters(PacketFilter.SHAPE, filters)
+
+    async def _set_filters(self, kind: PacketFilter, filters: Mapping[Node, _FilterRequest]) -> None:
+        """Install these filters of one kind, and remove that kind from all other nodes.
+
+        Nodes whose filter is unchanged are left alone. The `timed` filters take effect simultaneously.
+        """
+        installed = self._installed_filters.setdefault(kind, {})
+        at_ns = time.time_ns() + _CUT_LEAD_NS
+        changed = [node for node in self.nodes if filters.get(node) != installed.get(node)]
+        await gather_all(self._set_node_filter(kind, node, filters.get(node), at_ns) for node in changed)
+
+    async def _set_node_filter(self, kind: str, node: Node, request: _FilterRequest | None, at_ns: int) -> None:
+        """Install a filter on one node, or remove it if `request` is None."""
+        if request is None:
+            await self._call_agent(node, "unfilter", kind=kind)
+            del self._installed_filters[kind][node]
+            return
+        # Recorded first, because a filter that was installed only in part has to be removed as well.
+        self._installed_filters[kind][node] = request
+        timing = {"at_ns": at_ns} if request.timed else {}
+        await self._call_agent(node, request.verb, kind=kind, **request.arguments, **timing)
+
+    # -- clocks and disks
+
+    async def set_clock(self, node: Node, setting: ClockSetting) -> None:
+        """Pass the setting to the clock layer, or write it to libfaketime's file or the node's own clock file."""
+        if self._layers.has_clock:
+            await self._layers.set_clock(node, setting)
+        elif self._uses_faketime:
+            await self._write_node_file(node, FAKETIME_FILE, clock_modes.format_offset(setting))
+        else:
+            await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
+
+    async def set_disk(self, node: Node, setting: DiskSetting) -> None:
+        """Pass the setting to the disk layer, or write it to the node's disk file. `full` fills a dedicated disk."""
+        if self._layers.has_disk:
+            await self._layers.set_disk(node, setting)
+            return
+        if self._disk_megabytes is not None:
+            await self._call_agent(node, "fill", full=setting.full)
+            setting = replace(setting, full=False)
+        await self._write_node_file(node, self._locations[node].disk, json.dumps(msgspec.to_builtins(setting)))
+
+    async def sync_baseline(self) -> None:
+        await self._layers.sync_baseline()
+
+    async def find_layer_failure(self, is_final: bool = False) -> str | None:
+        return await self._layers.find_failure(is_final)
+
+    def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
+        return self._layers.error_output
+
+    async def _write_node_file(self, node: Node, path: str, text: str) -> None:
+        """Write a file into the node's directory. Only the last component of `path` is used."""
+        await self._call_agent(node, "write", name=PurePosixPath(path).name, text=text)
+
+    # -- members
+
+    async def wipe(self, node: Node) -> None:
+        await self._call_agent(node, "wipe")
+        self._locations[node] = replace(self._locations[node], member=next_member_name(self.member(node)[0]))
+
+    def member(self, node: Node) -> tuple[str, str]:
+        """Return the member's name and `host:port`; for a founding member, the node's name and an empty string."""
+        location = self._locations[node]
+        return (location.member, f"{location.address}:{location.port}") if location.member else (node, "")
+
+    # -- evidence
+
+    async def observe(self, node: Node) -> NodeObservation:
+        reply = msgspec.convert(await self._call_agent(node, "observe"), _ObserveReply)
+        return replace(reply.to_observation(), member=self.member(node)[0], is_upgraded=node in self._upgraded)
+
+    def follow(self, kinds: Collection[str], notify: Callable[[Node, str, int], None]) -> None:
+        """Spawn a task for each node that polls its agent, until the subscription is replaced or a request fails."""
+        self._followed_kinds = followed = sorted(kinds)
+
+        async def follow_trace(node: Node) -> None:
+            with suppress(EnvironmentFailure):  # the next observation of the node reports it
+                while followed and self._followed_kinds is followed:
+                    records = await self._call_agent(node, "follow", kinds=followed, limit_s=_TRACE_WAIT_S)
+                    for kind, age_ns in msgspec.convert(records, list[tuple[str, int]]):
+                        notify(node, kind, self.now_ns() - age_ns)
+                    await self.sleep(_TRACE_WAIT_S if records else 0)  # leave the agent free for a triggered fault
+
+        for node in self.nodes:
+            self.spawn(follow_trace(node))
+
+    def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
+        """Spawn a task for each node that polls its agent, until the subscription is replaced or a request fails."""
+        self._followed_patterns = followed = sorted(patterns)
+
+        async def follow_log(node: Node) -> None:
+            with suppress(EnvironmentFailure):  # the next observation of the node reports it
+                while followed and self._followed_patterns is followed:
+                    matches = await self._call_agent(node, "follow_log", patterns=followed, limit_s=_TRACE_WAIT_S)
+                    for pattern, line in msgspec.convert(matches, dict[str, str]).items():
+                        notify(node, pattern, line)
+                    await self.sleep(_TRACE_WAIT_S if matches else 0)  # leave the agent free for a triggered fault
+
+        for node in self.nodes:
+            self.spawn(follow_log(node))
+
+    async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
+        """Send probes, and return the pairs for which one arrives within `_PROBE_TIMEOUT_S`."""
+        expected, token = frozenset(pairs), secrets.token_hex(8)
+        targets: dict[Node, list[tuple[str, int]]] = {}
+        for source, destination in sorted(expected):
+            port = self._locations[destination].probe_port
+            targets.setdefault(source, []).extend(
+                (address, port) for address in self._address_book.probe_addresses(destination)
+            )
+        await gather_all(
+            self._call_agent(node, "send", token=token, targets=endpoints) for node, endpoints in targets.items()
+        )
+        deadline_ns = self.now_ns() + int(_PROBE_TIMEOUT_S * 1e9)
+        while (arrived := await self._collect_probes(token, expected)) != expected and self.now_ns() < deadline_ns:
+            await self.sleep(_PROBE_POLL_S)
+        return arrived
+
+    async def find_active_links(self) -> frozenset[Pair]:
+        await self._refresh_addresses()
+        return await self._query_incoming_links(
+            self.nodes, "senders", sources=self._address_book.source_addresses(self.nodes), seconds=_TRAFFIC_SAMPLE_S
+        )
+
+    async def _collect_probes(self, token: str, expected: frozenset[Pair]) -> frozenset[Pair]:
+        """Return the expected pairs whose probe with this token has arrived."""
+        return expected & await self._query_incoming_links(sorted({node for _, node in expected}), "heard", token=token)
+
+    async def _query_incoming_links(self, nodes: Sequence[Node], verb: str, **arguments: object) -> frozenset[Pair]:
+        """Send each node's agent a request that returns source addresses, and return them as (peer, node) pairs."""
+        replies = await gather_all(self._call_agent(node, verb, **arguments) for node in nodes)
+        return frozenset(
+            (peer, node)
+            for node, addresses in zip(nodes, replies, strict=True)
+            for peer in self._address_book.owners(msgspec.convert(addresses, list[str])) - {node}
+        )
+
+    # -- files
+
+    async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
+        return msgspec.convert(await self._call_agent(node, "find_orphaned_listeners"), tuple[Listener, ...])
+
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        return msgspec.convert(await self._call_agent(node, "endings"), list[ProcessExit])
+
+    async def last_log_line(self, node: Node) -> str | None:
+        line = await self._call_agent(node, "last_words")
+        return None if line is None else str(line)
+
+    async def sample_process(self, node: Node) -> ProcessSample:
+        return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
+
+    async def _count_printed_bytes(self, node: Node) -> int:
+        """Return exactly how much the node has printed so far."""
+        return (await self.sample_process(node)).log_bytes
+
+    async def fetch(self, directory: Path) -> None:
+        for node in self._links:  # a node without an agent was never started
+            (directory / node).mkdir(parents=True, exist_ok=True)
+            for name in self._system.logs:
+                try:
+                    await self._fetch_file(node, name, directory / node / PurePosixPath(name).name)
+                except (EnvironmentFailure, OSError) as error:
+                    self.say(f"{node}: no {name}: {error}")
+
+    async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
+        """Copy the file. It is created only once data has arrived, since an empty log would look like a real one."""
+        chunk = await self._read_chunk(node, name, 0)
+        with target.open("wb") as file:
+            file.write(base64.b64decode(chunk.data))
+            while chunk.next is not None:
+                chunk = await self._read_chunk(node, name, chunk.next)
+                file.write(base64.b64decode(chunk.data))
+
+    async def _read_chunk(self, node: Node, name: str, offset: int) -> _FileChunk:
+        return msgspec.convert(await self._call_agent(node, "read", name=name, offset=offset), _FileChunk)
+
+
+class _ObserveReply(msgspec.Struct):
+    pid: int | None
+    paused: bool
+    measured: dict[str, list[object]]
+    caught: dict[PacketFilter, int] = {}
+    probes: int = 0
+    roles: dict[str, _ObserveReply] = {}
+
+    def to_observation(self) -> NodeObservation:
+        measured = tuple(msgspec.convert(values, KINDS[name]) for name, values in self.measured.items())
+        roles = {role: reply.to_observation() for role, reply in self.roles.items()}
+        return NodeObservation(self.pid, self.paused, self.caught, self.probes, measured, roles=roles)
+
+
+class _FileChunk(msgspec.Struct):
+    data: str
+    next: int | None

@@ -1,0 +1,192 @@
+"""The disk and clock layers of a run's nodes, which inject these faults into programs that have no support for them.
+
+The layers themselves are daemons beside each node; see `agent.layers`.
+"""
+
+from __future__ import annotations
+
+import math
+import posixpath
+import re
+import secrets
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from typing import Protocol
+
+import msgspec
+from msgspec.structs import asdict
+
+from splitbrain.harness.agent.layers import CLOCK, DISK
+from splitbrain.harness.agent.measurements import DiskLayerState
+from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node, OutputRange
+from splitbrain.harness.environments.clock_modes import MONOTONIC
+from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.escape import short
+
+_NOTHING_WRITTEN = "no node wrote anything under node.data: keep the system's data there, or leave out disk faults"
+_ERROR_LINES = 3
+"""How many of a node's last lines may give the error with which it exited."""
+
+
+class AgentCall(Protocol):
+    def __call__(self, node: Node, verb: str, **arguments: object) -> Awaitable[object]: ...
+
+
+class NodeLayers:
+    """The layers of an environment's nodes. `wanted` names those that the run needs, and that may be possible."""
+
+    def __init__(
+        self,
+        environment: Environment,
+        call_agent: AgentCall,
+        count_printed_bytes: Callable[[Node], Awaitable[int]],
+        wanted: Collection[str],
+        clock: str,
+        logs: Sequence[str],
+    ) -> None:
+        """`logs` are the adapter's. Faults spare those below `node.data`, since they are evidence about the node."""
+        self.wanted = frozenset(wanted)
+        self.obstacles: dict[str, str] = {}
+        """Why each of the layers that cannot work here has been ruled out."""
+        self._environment = environment
+        self._call_agent = call_agent
+        self._count_printed_bytes = count_printed_bytes
+        self._spared = [
+            path.removeprefix("data/") for path in map(posixpath.normpath, logs) if path.startswith("data/")
+        ]
+        self._clock = MONOTONIC if clock == MONOTONIC else "wall"
+        self._installed: frozenset[str] = frozenset()
+        self._disks: dict[Node, DiskSetting] = {}
+        self._nodes_with_errors: set[Node] = set()
+        self._error_output: dict[Node, list[OutputRange]] = {}
+
+    @property
+    def has_disk(self) -> bool:
+        return DISK in self._installed
+
+    @property
+    def has_clock(self) -> bool:
+        return CLOCK in self._installed
+
+    @property
+    def has_launcher(self) -> bool:
+        """Whether programs must be started through the launcher, which either layer needs."""
+        return bool(self._installed)
+
+    def rule_out(self, layer: str, reason: str) -> None:
+        """Do without the layer. If the user has named its fault, the reason becomes an error."""
+        self.wanted -= {layer}
+        self.obstacles.setdefault(layer, reason)
+
+    async def install(self, *, is_machine_shared: bool = False, is_for_image: bool = False) -> None:
+        """Install the wanted layers that work on all nodes. See `FaultLayers.install` for the arguments."""
+        nodes, layers = self._environment.nodes, sorted(self.wanted)
+        if not layers:
+            return
+        replies = await gather_all(self._call_agent(node, "layer_obstacles", layers=layers) for node in nodes)
+        for node, obstacles in zip(nodes, msgspec.convert(replies, list[dict[str, str]]), strict=True):
+            for layer, reason in obstacles.items():
+                self.rule_out(layer, f"{node}: {reason}")
+        if self.wanted:
+            layout = {"is_machine_shared": is_machine_shared, "is_for_image": is_for_image}
+            arguments = {"has_disk": DISK in self.wanted, "clock": self._clock if CLOCK in self.wanted else None}
+            await gather_all(self._call_agent(node, "install_layers", **arguments, **layout) for node in nodes)
+            self._installed = self.wanted
+
+    async def _call(self, node: Node, layer: str, verb: str, **arguments: object) -> object:
+        return await self._call_agent(node, "call_layer", layer=layer, method=verb, arguments=arguments)
+
+    async def set_clock(self, node: Node, setting: ClockSetting) -> None:
+        await self._call(node, CLOCK, "set_clock", **asdict(setting))
+
+    # -- disks
+
+    async def sync_baseline(self) -> None:
+        """Make everything that the nodes have written so far durable."""
+        if self.has_disk:
+            await gather_all(self._call_agent(node, "sync_baseline") for node in self._environment.nodes)
+
+    async def set_disk(self, node: Node, setting: DiskSetting) -> None:
+        """End the disk's current fault, and begin that of the setting. Either may kill the node, but not start it.
+
+        A volatile disk loses power when it stops being volatile.
+        """
+        previous = self._disks.get(node, DiskSetting())
+        if previous != DiskSetting() and not (previous.volatile and setting.volatile):
+            await self._repair_disk(node, previous)
+        if setting == DiskSetting():
+            return
+        self._disks[node] = setting  # first, because a fault that was applied only in part must be repaired as well
+        if setting.causes_errors and node not in self._nodes_with_errors:
+            begin = await self._count_printed_bytes(node)
+            self._error_output.setdefault(node, []).append(OutputRange(begin, math.inf))
+            self._nodes_with_errors.add(node)
+        await self._set_faults(node, setting)
+        if setting.corrupt:
+            await self._kill_and_damage(node, "corrupt")
+
+    async def _repair_disk(self, node: Node, setting: DiskSetting) -> None:
+        if setting.volatile:
+            await self._kill_and_damage(node, "lose_power", torn=setting.torn, posix=setting.posix is True)
+        if node in self._nodes_with_errors:
+            # Many correct programs stop serving after a disk error, until an operator restarts them.
+            await self._environment.kill(node)
+            await self._call(node, DISK, "repair" if setting.corrupt else "keep_failed_writes")
+            await self._close_error_output(node, setting)
+            self._nodes_with_errors.remove(node)
+        await self._set_faults(node, DiskSetting())
+        self._disks[node] = DiskSetting()
+
+    async def _set_faults(self, node: Node, setting: DiskSetting) -> None:
+        faults = {"sync_delay_ms": setting.sync_delay_ms, "sync_error": setting.sync_error, "full": setting.full}
+        await self._call(node, DISK, "set_faults", **faults)
+
+    async def _kill_and_damage(self, node: Node, verb: str, **arguments: object) -> None:
+        await self._environment.kill(node)
+        arguments |= {"seed": secrets.randbits(32), "spared": self._spared}
+        await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
+
+    async def _close_error_output(self, node: Node, setting: DiskSetting) -> None:
+        """End the node's last range in `error_output`. If it may have copied corrupted data, the rest is in doubt."""
+        ranges, end = self._error_output[node], await self._count_printed_bytes(node)
+        ranges[-1] = ranges[-1]._replace(end=end)
+        if setting.corrupt and (await self._environment.observe(node)).get(DiskLayerState).writes_after_misread:
+            ranges.append(OutputRange(end, math.inf, is_certain=False))
+
+    @property
+    def error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
+        """The ranges of bytes that each node printed while its disk returned errors or corrupted data."""
+        return self._error_output
+
+    # -- failures of the layers
+
+    async def find_failure(self, is_final: bool) -> str | None:
+        """See `Machines.find_layer_failure`."""
+        nodes = self._environment.nodes if self._installed else ()
+        try:
+            replies = await gather_all(self._call_agent(node, "layer_problems") for node in nodes)
+            for node, problems in zip(nodes, msgspec.convert(replies, list[list[str]]), strict=True):
+                if problems:
+                    return f"{node}: {short(problems[0], 300)}"
+            if side_effect := await self._find_side_effect(nodes):
+                return side_effect
+            if is_final and self._disks:
+                counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in nodes)
+                if not any(count["writes"] for count in msgspec.convert(counts, list[dict[str, int]])):
+                    return _NOTHING_WRITTEN
+        except EnvironmentFailure as failure:
+            return f"the fault layers could not be checked: {failure}"
+        return None
+
+    async def _find_side_effect(self, nodes: Sequence[Node]) -> str | None:
+        """Describe a node that exited with an error that it would not get without the layers."""
+        for node in nodes:
+            for ending in await self._environment.unexpected_exits(node):
+                for line in ending.last_lines[-_ERROR_LINES:]:
+                    if re.search(r"(?i)interrupted system call|\bEINTR\b", line):
+                        return (
+                            f"{node} exited after a signal interrupted a call that the layers intercept: {short(line)}"
+                        )
+                    if self.has_disk and re.search(r"(?i)cross-device link|\bEXDEV\b", line):
+                        return f"{node} exited because node.data is a separate mount; create files in it: {short(line)}"
+        return None

@@ -1,0 +1,98 @@
+"""The network of real nodes: connections to them, and which node owns each IP address.
+
+A connection carries frames over TCP, each prefixed with its length in four bytes, big endian. A partition must block
+every address of a node, or packets take another route.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections import Counter
+from collections.abc import Collection, Mapping
+
+from splitbrain.harness.agent.network.addresses import Addresses
+from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Node
+
+_LENGTH = struct.Struct(">I")
+_MAX_FRAME_BYTES = 64 << 20
+
+
+async def connect(node: Node, address: tuple[str, int], timeout_s: float) -> TcpConnection:
+    """Return a new connection to the node. Raises `ConnectFailed`."""
+    host, port = address
+    try:
+        async with asyncio.timeout(timeout_s):
+            reader, writer = await asyncio.open_connection(host, port)
+    except (OSError, TimeoutError) as error:
+        raise ConnectFailed(f"{node} at {host}:{port}: {str(error) or 'timed out'}") from error
+    return TcpConnection(node, reader, writer)
+
+
+class TcpConnection:
+    """See `base.Connection`. A failed call closes it, because later replies could not be matched to their requests."""
+
+    def __init__(self, node: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._node = node
+        self._reader = reader
+        self._writer = writer
+
+    async def call(self, frame: bytes, timeout_s: float) -> bytes:
+        """Send a length-prefixed frame and return the reply. On failure, disconnect and raise `CallFailed`."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                self._writer.write(_LENGTH.pack(len(frame)) + frame)
+                await self._writer.drain()
+                return await self._read_frame()
+        except (OSError, TimeoutError, EOFError) as error:
+            self.close()
+            raise CallFailed(f"{self._node}: {_describe_error(error)}") from error
+
+    async def _read_frame(self) -> bytes:
+        (length,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
+        if length > _MAX_FRAME_BYTES:
+            raise OSError(f"a frame of {length} bytes")
+        return await self._reader.readexactly(length)
+
+    def close(self) -> None:
+        self._writer.close()
+
+
+def _describe_error(error: BaseException) -> str:
+    if isinstance(error, TimeoutError):
+        return "timed out"
+    if isinstance(error, EOFError):
+        return "connection closed"
+    return str(error)
+
+
+class AddressBook:
+    """The `primary` address of each node, and the addresses `discovered` on its machine.
+
+    An address that several machines have, such as that of Docker's bridge, identifies none of them.
+    """
+
+    def __init__(self, primary: Mapping[Node, str], discovered: Mapping[Node, Addresses]) -> None:
+        self._primary, self._discovered = primary, discovered
+        machine_counts = Counter(address for addresses in discovered.values() for address in addresses.every)
+        self._owners = {
+            address: node
+            for node, addresses in discovered.items()
+            for address in addresses.every
+            if machine_counts[address] == 1
+        }
+        self._owners |= {address: node for node, address in primary.items()}
+
+    def source_addresses(self, nodes: Collection[Node]) -> list[str]:
+        """Return every address from which packets of these nodes may come."""
+        secondary = (address for address, owner in self._owners.items() if owner in nodes)
+        return sorted({*(self._primary[node] for node in nodes), *secondary})
+
+    def probe_addresses(self, node: Node) -> list[str]:
+        """Return the addresses to which probes for the node are sent."""
+        dual_stack = self._discovered.get(node, Addresses()).dual_stack
+        return [self._primary[node], *(address for address in dual_stack if address in self._owners)]
+
+    def owners(self, addresses: Collection[str]) -> set[Node]:
+        """Return the nodes that have any of these addresses."""
+        return {self._owners[address] for address in addresses if address in self._owners}

@@ -1,0 +1,360 @@
+"""The `sim` environment for a system whose nodes are Python programs."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import sys
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from functools import lru_cache, partial
+from pathlib import Path
+from typing import Any, Final, TypeVar, TypeVarTuple
+
+from msgspec.structs import replace
+
+from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
+from splitbrain.harness.environments.base import (
+    Capability,
+    ClockSetting,
+    Connection,
+    Connections,
+    DiskSetting,
+    Node,
+    NodeObservation,
+    Origin,
+    OutputRange,
+    Pair,
+)
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.real.runtime import boot_id
+from splitbrain.harness.environments.sim.base import SimulatedEnvironment
+from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.environments.sim.programs.adapter import AdapterProcess
+from splitbrain.harness.environments.sim.programs.adapter_main import AdapterSettings, AdapterSide
+from splitbrain.harness.environments.sim.programs.escapes import EscapeError, OpenedFiles, build_refusal
+from splitbrain.harness.environments.sim.programs.host import Host, Simulation
+from splitbrain.harness.environments.sim.programs.launch import Launcher, format_directory
+from splitbrain.harness.environments.sim.programs.node import ProgramNode
+from splitbrain.harness.environments.sim.programs.output import PrintedLine, write_printed_lines
+from splitbrain.harness.environments.sim.programs.recorder import Recorder
+from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, EPOCH_NS
+from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
+from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.store import PRINTED_LINES
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.commands import Commands, defines_upgrade_command, format_commands
+from splitbrain.harness.systems.fault_lifecycle import CustomFaultCalls
+from splitbrain.harness.systems.membership import Members, next_member_name
+from splitbrain.harness.systems.timeouts import read_timeouts
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+_SUBNET: Final = "192.0.2"
+"""It is reserved for documentation (RFC 5737)."""
+_CLIENTS_ADDRESS: Final = f"{_SUBNET}.254"
+_SCRATCH_PREFIX, _MEMORY_DIRECTORY = "splitbrain-sim-", "/dev/shm"
+_TRAFFIC_SAMPLE_S: Final = 0.25
+_SHUTDOWN_TIMEOUT_S, _SHUTDOWN_POLL_S = 30.0, 0.01
+_NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
+
+_PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
+
+
+class ProgramEnvironment(SimulatedEnvironment):
+    """Simulated nodes that run the adapter's commands. Only with `has_disk_faults` are unsynced writes tracked.
+
+    The adapter's process creates its own `system`: it finds the class by `system_name`, and passes it `keywords`.
+    """
+
+    capabilities = support.CAPABILITIES
+
+    def __init__(
+        self,
+        nodes: tuple[Node, ...],
+        say: Callable[[str], None],
+        system: System,
+        system_name: str,
+        keywords: Mapping[str, object],
+        seed: int,
+        has_disk_faults: bool,
+    ) -> None:
+        super().__init__(nodes, say, seed)
+        self._system, self._system_name, self._keywords = system, system_name, keywords
+        self._has_disk_faults = has_disk_faults
+        self._nodes: dict[Node, ProgramNode] = {}
+        self._opened_files = OpenedFiles()
+        self._recorder = Recorder(self._loop)
+        self._python_versions: dict[str, None] = {}
+        self._resources = ExitStack()
+        self._log_patterns: Collection[str] = ()
+        self._notify_log: Callable[[Node, str, str], None] = lambda node, pattern, line: None
+        self.members = Members(self, system)
+        self.custom_faults = CustomFaultCalls(self, partial(self._call_own, AdapterSide.call_fault))
+        if not defines_upgrade_command(system):
+            self.capabilities -= {Capability.UPGRADE}
+
+    @classmethod
+    def why_unavailable(cls) -> str | None:
+        return support.why_unavailable()
+
+    @property
+    def origin(self) -> Origin:
+        has_drifted = any(node.host.clock.has_drifted for node in self._nodes.values())
+        return Origin("" if has_drifted else boot_id(), BOOT_NS, EPOCH_NS)
+
+    def record(self, times_ns: Iterable[int]) -> Recording:
+        self._recorder = Recorder(self._loop, times_ns)
+        return self._recorder.recording
+
+    def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        with self._resources:  # also after an error or a signal, which leave no time for `teardown`
+            return super().run(main)
+
+    # -- setup and teardown
+
+    async def setup(self) -> None:
+        """Start the adapter's process, and then the nodes. Raises `UsageError` if one cannot be simulated."""
+        clients = self._create_hosts()
+        try:
+            disks = [node.host.disk for node in self._nodes.values()]
+            self._adapter = AdapterProcess(clients, disks, self._system, self)
+        except EscapeError as escape:
+            raise build_refusal("the adapter", escape) from None
+        self._resources.callback(self._kill_all)
+        locations = [node.location for node in self._nodes.values()]
+        calls = tuple(self._system.workload_calls)
+        settings = AdapterSettings(self._system_name, self._keywords, read_timeouts(self._system), locations, calls)
+        await self._describe(AdapterSide.load, settings)
+        for name, node in self._nodes.items():
+            files, variables, commands = await self._describe(AdapterSide.read_setup, name)
+            node.write_files(files)
+            for command in commands:
+                await node.run_setup_command(command, variables, self._system.startup_timeout_s)
+        for name in self.nodes:
+            await self.start(name)
+
+    def _create_hosts(self) -> Host:
+        """Create the nodes with their hosts, and return the host of the clients."""
+        parent = _MEMORY_DIRECTORY if os.access(_MEMORY_DIRECTORY, os.W_OK) else None
+        remove_abandoned(_SCRATCH_PREFIX, parent=parent)
+        scratch = ScratchDirectory(_SCRATCH_PREFIX, parent)
+        self._resources.callback(scratch.remove)
+        addresses = {node: f"{_SUBNET}.{number}" for number, node in enumerate(self.nodes, 1)}
+        addresses[CLIENTS] = _CLIENTS_ADDRESS
+        directories = [scratch.path.resolve() / name for name in addresses]
+        for directory in directories:
+            directory.mkdir()
+        launcher = Launcher(directories, addresses)
+        self._resources.callback(self._close_launcher, launcher)
+        nodes_by_address = {address: name for name, address in addresses.items()}
+        self._transport = self._recorder.create_transport(self.network, self._seed, nodes_by_address)
+        simulation = Simulation(
+            self._seed, self._loop, self._transport, launcher, self.digest, self._opened_files, self._recorder
+        )
+        hosts = [Host(directory.name, directory, simulation, self._handle_line) for directory in directories]
+        for index, host in enumerate(hosts):
+            self._resources.callback(host.close)
+            if host.name != CLIENTS:
+                address, port = addresses[host.name], self._system.port
+                location = NodeLocation(host.name, address, port, format_directory(index), sys.executable)
+                self._nodes[host.name] = ProgramNode(host, index, location)
+        return hosts[-1]
+
+    def _kill_all(self) -> None:
+        for node in self._nodes.values():
+            node.kill()
+        if self._adapter.program.is_running:
+            self._adapter.program.kill()
+
+    def _close_launcher(self, launcher: Launcher) -> None:
+        for server in launcher.lease.servers.values():
+            self._opened_files.paths |= server.opened_paths
+            self._python_versions[server.version] = None
+        launcher.close()
+
+    async def teardown(self) -> bool:
+        self._recorder.close()
+        self._resources.close()
+        return True
+
+    async def fetch(self, directory: Path) -> None:
+        """Copy the logs, and save the lines of `node.log` with their virtual times."""
+        for name, node in self._nodes.items():
+            try:
+                (directory / name).mkdir(parents=True, exist_ok=True)
+                for log in self._system.logs:
+                    if (path := node.host.directory / log).is_file():
+                        shutil.copyfile(path, directory / name / path.name)
+                write_printed_lines(directory / name / PRINTED_LINES, node.host.output.lines)
+            except OSError as error:
+                self.say(f"{name}: its logs could not be saved: {error}")
+
+    def list_versions(self) -> Mapping[str, str]:
+        return {"python": ", ".join(self._python_versions), **_find_library_versions(self._opened_files.paths)}
+
+    def find_outside_state(self) -> str | None:
+        return self._opened_files.find_outside_state(node.host.directory for node in self._nodes.values())
+
+    # -- the adapter
+
+    def location(self, node: Node) -> NodeLocation:
+        return self._nodes[node].location
+
+    async def connect(self, node: Node, timeout_s: float) -> Connection:
+        raise EnvironmentFailure(f"{node}: only the adapter's process can connect to a simulated program")
+
+    async def call_adapter(self, function: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
+        result: T = await self._adapter.begin_call(function, *arguments)
+        return result
+
+    def create_client(self, open_client: Callable[[Connections, Node, float], T], node: Node, timeout_s: float) -> Any:  # noqa: ANN401
+        return self._adapter.create_client(open_client, node, timeout_s)
+
+    async def _call_own(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
+        return await self._adapter.call_own(method, *arguments)
+
+    async def _describe(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
+        """Return the result of a method that has no timeout of its own, since it is not meant to wait."""
+        future, timeout_s = self._adapter.begin_call(method, self, *arguments), self._system.startup_timeout_s
+
+        def require_answer() -> None:
+            if not future.done():
+                raise EnvironmentFailure(f"the adapter did not describe its nodes within {timeout_s:g} s")
+
+        self.call_at(self.now_ns() + int(timeout_s * 1e9), require_answer)
+        result: T = await future
+        return result
+
+    # -- processes
+
+    async def start(self, node: Node) -> None:
+        await self._start(self._nodes[node])
+
+    async def _start(self, node: ProgramNode) -> Commands:
+        commands, variables = await self._describe(AdapterSide.read_commands, node.location, node.is_upgraded)
+        node.start(commands, variables)
+        return commands
+
+    async def stop(self, node: Node) -> None:
+        self._nodes[node].terminate()
+        deadline_ns = self.now_ns() + int(_SHUTDOWN_TIMEOUT_S * 1e9)
+        while self._nodes[node].programs and self.now_ns() < deadline_ns:
+            await self.sleep(_SHUTDOWN_POLL_S)
+        self._nodes[node].kill()
+
+    async def upgrade(self, node: Node) -> str | None:
+        if self._nodes[node].is_upgraded:
+            return None
+        await self.stop(node)
+        self._nodes[node].is_upgraded = True
+        return format_commands(await self._start(self._nodes[node]))
+
+    def roles(self) -> Collection[str]:
+        return list(dict.fromkeys(role for node in self._nodes.values() for role in node.roles))
+
+    async def kill(self, node: Node) -> bool:
+        return self._nodes[node].kill()
+
+    async def kill_role(self, node: Node, role: str) -> bool:
+        return self._nodes[node].kill(role)
+
+    async def pause(self, node: Node) -> bool:
+        return self._nodes[node].pause()
+
+    async def pause_role(self, node: Node, role: str) -> bool:
+        return self._nodes[node].pause(role)
+
+    async def resume(self, node: Node) -> None:
+        self._nodes[node].resume()
+
+    async def slow(self, node: Node, share: float) -> None:
+        self._nodes[node].host.stopped_share = share
+
+    async def wipe(self, node: Node) -> None:
+        target = self._nodes[node]
+        target.kill()
+        target.host.disk.wipe()
+        target.location = replace(target.location, member=next_member_name(target.location.member or node))
+
+    def member(self, node: Node) -> tuple[str, str]:
+        location = self.location(node)
+        return (location.member, f"{location.address}:{location.port}") if location.member else (node, "")
+
+    # -- clocks and disks
+
+    async def find_obstacles(self) -> Mapping[str, str]:
+        return dict.fromkeys(("disk:full", "disk:corrupt"), _NOT_SIMULATED)
+
+    async def set_clock(self, node: Node, setting: ClockSetting) -> None:
+        self._nodes[node].host.clock.set(setting)
+        for program in self._nodes[node].programs.values():
+            program.reschedule_timers()
+
+    async def sync_baseline(self) -> None:
+        for node in self._nodes.values() if self._has_disk_faults else ():
+            node.host.disk.begin_tracking()
+
+    async def set_disk(self, node: Node, setting: DiskSetting) -> None:
+        if setting.full or setting.corrupt:
+            raise EnvironmentFailure(f"{node}: a full or corrupt disk cannot be injected: {_NOT_SIMULATED}")
+        self._nodes[node].set_disk(setting, self._system.logs)
+
+    def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
+        return {name: node.error_output for name, node in self._nodes.items() if node.error_output}
+
+    # -- evidence
+
+    async def observe(self, node: Node) -> NodeObservation:
+        return self._add_network_evidence(node, self._nodes[node].observe())
+
+    async def find_port_use(self, node: Node) -> PortUse:
+        location, addresses = self.location(node), self._transport.list_listening_addresses(node)
+        if {(location.address, location.port), ("0.0.0.0", location.port)} & {*addresses}:
+            return PortUse((Listener(name="a simulated program"),))
+        return PortUse(elsewhere=tuple(f"{host}:{port}" for host, port in addresses))
+
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        return self._nodes[node].exits
+
+    async def last_log_line(self, node: Node) -> str | None:
+        return next(reversed(self._nodes[node].host.output.list_last_lines()), None)
+
+    async def find_active_links(self) -> frozenset[Pair]:
+        since_ns = self.now_ns()
+        await self.sleep(_TRAFFIC_SAMPLE_S)
+        links = [link for link, time_ns in self._transport.last_sent_ns.items() if time_ns >= since_ns]
+        return frozenset(link for link in links if CLIENTS not in link and link[0] != link[1])
+
+    def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
+        self._log_patterns, self._notify_log = patterns, notify
+
+    def _handle_line(self, host: Node, line: PrintedLine) -> None:
+        self._recorder.note_line(host, line.text)
+        if host == CLIENTS:
+            self.say(f"the adapter printed: {line.text}")
+            return
+        for pattern in self._log_patterns:
+            if re.search(pattern, line.text):
+                self._notify_log(host, pattern, line.text)
+
+
+def _find_library_versions(paths: Iterable[str]) -> dict[str, str]:
+    """Return the versions of the installed distributions that these files belong to, by name."""
+    packages = {match.groups() for path in paths if (match := re.match(_PACKAGE, path))}
+    versions = [_map_distributions(directory, os.stat(directory).st_mtime_ns).get(name) for directory, name in packages]
+    return dict(sorted(filter(None, versions)))
+
+
+@lru_cache(maxsize=8)
+def _map_distributions(directory: str, modified_ns: int) -> Mapping[str, tuple[str, str]]:
+    """Return the name and version of the distribution that provides each top-level module of a directory."""
+    distributions = {}
+    for record in sorted(Path(directory).glob("*.dist-info/RECORD")):
+        name, _, version = record.parent.name.removesuffix(".dist-info").partition("-")
+        for module in set(re.findall(r"(?m)^(\w+)(?:/|\.py,|\.[\w.-]*so,)", record.read_text(errors="replace"))):
+            distributions[module] = name.lower().replace("_", "-"), version
+    return distributions

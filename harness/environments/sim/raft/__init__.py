@@ -1,0 +1,1 @@
+"""The simulator of the built-in Raft, whose nodes are objects in this process."""

@@ -1,0 +1,66 @@
+"""Explicit operations: a fixed list of client operations with their times, used instead of a workload's generator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec import Struct
+
+from splitbrain.checkers.history import Event
+from splitbrain.harness.generator import Generator, Step
+from splitbrain.harness.generator.context import PENDING, Context, Later
+from splitbrain.harness.untrusted import Integer
+
+
+class ScheduledOperation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One operation for `simulate(operations=...)`.
+
+    The operation is invoked `time_ns` after the run began, or later if its client is still busy then.
+
+    `client` is the number of the client, counted from 0. Clients are assigned to the nodes round-robin.
+
+    `f` is the operation's name, `key` the key that it acts on, and `value` its argument, as in the history. A
+    transaction over several keys has no `key`.
+    """
+
+    time_ns: Integer
+    client: Integer
+    f: str
+    key: int | str | None = None
+    value: Any = None
+
+
+Operations = tuple[ScheduledOperation, ...]
+
+
+def scheduled_generator(operations: Iterable[ScheduledOperation], origin_ns: int) -> Generator:
+    """Return the generator of these operations, with times counted from `origin_ns`."""
+    return _Scheduled(tuple(sorted(operations, key=lambda operation: operation.time_ns)), origin_ns)
+
+
+class _Scheduled(Struct, frozen=True):
+    """The operations from `position` on, and earlier ones that are `waiting` for their clients."""
+
+    operations: Operations
+    origin_ns: int
+    position: int = 0
+    waiting: Operations = ()
+
+    def next(self, context: Context) -> Step | None:
+        """Invoke the earliest due operation whose client is free. Those of busy clients wait, and may be overtaken."""
+        operations, position = self.operations, self.position
+        while position < len(operations) and self.origin_ns + operations[position].time_ns <= context.time_ns:
+            position += 1
+        due = self.waiting + operations[self.position : position]
+        for index, op in enumerate(due):
+            if op.client not in context.busy:
+                remaining = _Scheduled(operations, self.origin_ns, position, due[:index] + due[index + 1 :])
+                return context.invocation(op.client, op.f, op.key, op.value), remaining
+        remaining = _Scheduled(operations, self.origin_ns, position, due)
+        if position < len(operations):
+            return Later(self.origin_ns + operations[position].time_ns), remaining
+        return (PENDING, remaining) if due else None
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return self

@@ -1,0 +1,201 @@
+"""Faults of processes: `kill`, `pause` and `restart`. Each can hit one role of a node, as in `kill:role=router`.
+
+A killed process gets SIGKILL, and is later restarted with its existing data. `restart` does so immediately, so that the
+process returns within the same election. A paused process keeps its memory and sockets, and later continues as if
+nothing had happened.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import partial
+from random import Random
+
+from msgspec.structs import replace
+
+from splitbrain.harness.agent.measurements import PortUse
+from splitbrain.harness.environments.base import Capability, FaultActions, Node, NodeObservation
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis.fault import NodeFault, OutageFault
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.systems.cluster import ClusterObservation
+
+ROLE_PARAMETER: Mapping[str, str] = {"role": "router"}
+
+
+class ProcessInjection(Injection, frozen=True, omit_defaults=True):
+    """An injection into all processes of its nodes, or into those of one role."""
+
+    role: str | None = None
+
+    def describe(self) -> str:
+        return ", ".join(self.nodes) if self.role is None else f"{self.role} on {', '.join(self.nodes)}"
+
+    async def kill(self, environment: FaultActions, node: Node) -> bool:
+        """Kill the targeted processes of the node, and return whether they were running."""
+        return await (environment.kill(node) if self.role is None else environment.kill_role(node, self.role))
+
+    def narrow(self, observed: Observations) -> Observations:
+        """Return the observations of only the targeted processes. Other roles must neither prove nor spoil a fault."""
+        if self.role is None:
+            return observed
+        return replace(observed, before=_narrow(observed.before, self.role), now=_narrow(observed.now, self.role))
+
+
+def require_known_role(fault: str, request: Mapping[str, object], roles: Collection[str]) -> None:
+    """Raise `UsageError` if the request names a role that no node has."""
+    if (role := request.get("role")) is not None and role not in roles:
+        hint = f"choose from {', '.join(roles)}" if roles else "the adapter has no `role_commands`"
+        raise UsageError(f"--nemesis {fault}:role={short(str(role))}: no node has this role; {hint}")
+
+
+def _choose_role_nodes(target: str, role: str | None, view: ClusterView, random: Random) -> tuple[Node, ...]:
+    """Return the nodes that a target selects. With a role, the cluster consists of the nodes that have it."""
+    if role is None:
+        return choose_nodes(target, view, random)
+    nodes = tuple(node for node in view.nodes if node in view.now.nodes and role in view.now.nodes[node].roles)
+    if not nodes:
+        raise NoTargetError(f"no node has the role {short(role)}")
+    return choose_nodes(target, replace(view, nodes=nodes, now=_narrow(view.now, role)), random)
+
+
+def _narrow(observation: ClusterObservation, role: str) -> ClusterObservation:
+    """Return the observation with each node replaced by its role."""
+    nodes = {name: node.roles.get(role, NodeObservation()) for name, node in observation.nodes.items()}
+    return replace(observation, nodes=nodes)
+
+
+class Killed(ProcessInjection, frozen=True):
+    async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
+        return await environment.on_all(self.nodes, partial(self.kill, environment))
+
+    async def undo(self, environment: FaultActions) -> None:
+        await environment.on_all(self.nodes, environment.start)
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        observed = self.narrow(observed)
+        hit = observed.hit or {}  # a process that had died just before was not killed by us
+        pids = {node: observed.before.nodes[node].pid for node in self.nodes if hit.get(node)}
+        gone = {node: pid for node, pid in pids.items() if pid and observed.now.nodes[node].pid is None}
+        return build_process_evidence(gone, "killed", self.nodes, observed.older_listeners(self.nodes))
+
+    def lost(self, observed: Observations) -> str | None:
+        alive = [node for node in self.nodes if self.narrow(observed).now.nodes[node].pid is not None]
+        return f"restarted from outside the harness: {', '.join(alive)}" if alive else None
+
+    def undo_evidence(self, observed: Observations) -> Evidence:
+        return {"started": {node: self.narrow(observed).now.nodes[node].pid for node in self.nodes}}
+
+    def remains(self, observed: Observations) -> str | None:
+        return None  # if a node exits after its restart, the system is at fault, and the recovery check reports it
+
+
+class KillFault(OutageFault, frozen=True, kw_only=True):
+    name = "kill"
+    about = "kills all processes of the node (SIGKILL) and later restarts it with its existing data"
+    proof = "the process is gone, no older process listens on its port, and a new process runs afterwards"
+    capability = Capability.KILL
+    # Target the leader less often: a dead node reveals no bugs, and killing it cuts short other faults on it.
+    choices = {"target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
+    text_parameters = ROLE_PARAMETER
+    injection = Killed
+    # Infrequent, since other faults reveal little while several nodes are dead.
+    pace = (0.5, 1.5)
+
+    role: str | None = None
+
+    @classmethod
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
+        return "role" not in request and super().is_tolerable(request)  # a role may have a single instance
+
+    def resolve(self, view: ClusterView, random: Random) -> Killed:
+        return Killed(_choose_role_nodes(self.target, self.role, view, random), self.role)
+
+
+class Paused(ProcessInjection, frozen=True):
+    async def apply(self, environment: FaultActions) -> None:
+        pause = environment.pause if self.role is None else partial(environment.pause_role, role=self.role)
+        await environment.on_all(self.nodes, pause)
+
+    async def undo(self, environment: FaultActions) -> None:
+        await environment.on_all(self.nodes, environment.resume)
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        observed = self.narrow(observed)
+        now = observed.now.nodes
+        stopped = {node: now[node].pid for node in self.nodes if now[node].paused}
+        unstopped = {
+            node: [listener for listener in now[node].get(PortUse).listeners if not listener.is_stopped]
+            for node in self.nodes
+        }
+        return build_process_evidence(stopped, "stopped", self.nodes, unstopped)
+
+    def lost(self, observed: Observations) -> str | None:
+        running = [node for node in self.nodes if not self.narrow(observed).now.nodes[node].paused]
+        return f"no longer paused: {', '.join(running)}" if running else None
+
+    def remains(self, observed: Observations) -> str | None:
+        paused = [node for node in self.nodes if self.narrow(observed).now.nodes[node].paused]
+        return f"still paused: {', '.join(paused)}" if paused else None
+
+
+class PauseFault(OutageFault, frozen=True, kw_only=True):
+    name = "pause"
+    about = "pauses all processes of the node (SIGSTOP) and resumes them later"
+    proof = "the kernel reports the node's process, and every process that listens on its port, as stopped"
+    capability = Capability.PAUSE
+    choices = {"target": TARGET_WEIGHTS}
+    text_parameters = ROLE_PARAMETER
+    injection = Paused
+
+    role: str | None = None
+
+    @classmethod
+    def is_tolerable(cls, request: Mapping[str, object]) -> bool:
+        return "role" not in request and super().is_tolerable(request)  # a role may have a single instance
+
+    def resolve(self, view: ClusterView, random: Random) -> Paused:
+        return Paused(_choose_role_nodes(self.target, self.role, view, random), self.role)
+
+
+class Restarted(ProcessInjection, frozen=True):
+    async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
+        async def restart(node: Node) -> bool:
+            was_running = await self.kill(environment, node)
+            await environment.start(node)
+            return was_running
+
+        return await environment.on_all(self.nodes, restart)
+
+    async def undo(self, environment: FaultActions) -> None:
+        """Do nothing: the nodes have been started, and another fault may have killed them since."""
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        observed = self.narrow(observed)
+        pids = {node: (observed.before.nodes[node].pid, observed.now.nodes[node].pid) for node in self.nodes}
+        new = {node: pid for node, (old, pid) in pids.items() if (observed.hit or {}).get(node) and old != pid}
+        return build_process_evidence(new, "started", self.nodes, observed.older_listeners(self.nodes))
+
+    def remains(self, observed: Observations) -> str | None:
+        return None
+
+
+class RestartFault(NodeFault, frozen=True, kw_only=True):
+    name = "restart"
+    about = "kills the node (SIGKILL) and restarts it immediately; also restarts all nodes before the final reads"
+    proof = "there is a new process, and no older process listens on the node's port"
+    capability = Capability.KILL
+    choices = {"target": {**TARGET_WEIGHTS, "all": 3}}
+    text_parameters = ROLE_PARAMETER
+    injection = Restarted
+    holds_nodes = is_momentary = True
+    pace = (0.1, 1.4)
+    closing = {"target": "all"}
+
+    role: str | None = None
+
+    def resolve(self, view: ClusterView, random: Random) -> Restarted:
+        return Restarted(_choose_role_nodes(self.target, self.role, view, random), self.role)

@@ -1,0 +1,266 @@
+"""Parse and format `--nemesis`: a list such as `partition:majorities-ring,clock:offset=2s,kill:leader:interval=20`."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Collection, Mapping, Sequence
+
+import msgspec
+
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
+from splitbrain.harness.nemesis.fault import NODES, ON, Fault
+from splitbrain.harness.nemesis.targets import SOURCE
+from splitbrain.harness.nemesis.units import format_number
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.faults import FAULT_NAME, list_custom_faults
+
+ALL = "all"
+NONE = "none"
+_INTERVAL = "interval"
+_LASTING = "lasting"
+_QUOTED_PATTERN = rf"\b{ON}=/(?:\\.|[^/\\])*/(?=[,:]|\s*$)"
+"""The option `on=/PATTERN/`, in which commas and colons separate nothing."""
+
+
+class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One type of fault in a test. `given` holds the user's options; the others are chosen at random for each
+    injection.
+
+    `interval_s` is the mean time between injections. `named` is False for faults selected by `all`, which are skipped
+    where they are not possible. A `lasting` (persistent) fault is injected once, at the end of the run, and stays
+    active while all others are healed.
+    """
+
+    name: str
+    given: Mapping[str, str | float]
+    interval_s: float
+    named: bool = True
+    lasting: bool = False
+
+    @property
+    def is_drawn(self) -> bool:
+        """Whether `all` selected the fault, and the profile of the seed gave it options (`harness.swarm`)."""
+        return not self.named and bool(self.given)
+
+    @property
+    def needs_own_disk(self) -> bool:
+        """Whether the fault may fill a disk, so that each node needs a separate one."""
+        return fault_type(self.name).needs_own_disk(self.given)
+
+
+# -- reading -----------------------------------------------------------------------------------------------------------
+
+
+def list_adapter_faults(system: type[System]) -> list[str]:
+    """Return the names of the faults that only this adapter has. Raises `UsageError` if one is invalid or taken."""
+    names = list(list_custom_faults(system))
+    if taken := [name for name in names if name in FAULTS or name in (ALL, NONE)]:
+        raise UsageError(f"--system {system.name}: `faults`: the name {taken[0]} is built in; choose another")
+    return names
+
+
+def is_known_fault(name: str, custom: Collection[str] | None) -> bool:
+    """Return whether a fault has this name. `custom` is as in `parse_nemesis`."""
+    return name in FAULTS or (re.fullmatch(FAULT_NAME, name) is not None if custom is None else name in custom)
+
+
+def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None = ()) -> tuple[NemesisSpec, ...]:
+    """Return the faults in a list: none for `none`, every fault for `all`. Raises `UsageError` with all problems.
+
+    `custom` is the result of `list_adapter_faults`, or None if the adapter has not been loaded. Then any other name is
+    treated as a custom fault if its options fit one, and is left out if they do not.
+    """
+    specs: list[NemesisSpec] = []
+    problems: list[str] = []
+    items = [item.strip() for item in _split(text, ",")]
+    if not any(items):  # probably an unset shell variable: a test without faults must be explicit
+        raise UsageError(f"--nemesis {text!r}: no fault; {_list_choices(custom)}")
+    for item in items:
+        try:
+            specs += _parse_item(item, interval_s, custom)
+        except UsageError as problem:
+            if custom is not None or item.partition(":")[0] in (*FAULTS, ALL):
+                problems.append(str(problem))
+    # A fault that is named beside `all` replaces the one that `all` selects.
+    named = {spec.name for spec in specs if spec.named}
+    specs = [spec for spec in specs if spec.named or spec.name not in named]
+    names = [spec.name for spec in specs]
+    problems += [f"--nemesis {name}: duplicate fault" for name in dict.fromkeys(names) if names.count(name) > 1]
+    if lasting_problem := find_lasting_problem(specs):
+        problems.append(f"--nemesis {text}: {lasting_problem}")
+    if problems and re.search(rf":{ON}=[^/][^,:]*[,:]", text):
+        problems.append(f"if a pattern contains a comma or a colon, write {ON}=/PATTERN/")
+    if problems:
+        raise UsageError("; ".join(problems))
+    return tuple(specs)
+
+
+def find_lasting_problem(specs: Sequence[NemesisSpec]) -> str | None:
+    """Return an error message if several lasting faults each take a minority, which together may be a majority."""
+    lasting = [spec.name for spec in specs if spec.lasting and fault_type(spec.name).takes_minority]
+    return f"only one of {', '.join(lasting)} can be {_LASTING}" if len(lasting) > 1 else None
+
+
+def _split(text: str, separator: str) -> list[str]:
+    """Split the text at each separator that is not inside a pattern between slashes."""
+    parts = [""]
+    for token in re.findall(rf"{_QUOTED_PATTERN}|.", text, re.DOTALL):
+        if token == separator:
+            parts.append("")
+        else:
+            parts[-1] += token
+    return parts
+
+
+def _list_choices(custom: Collection[str] | None) -> str:
+    return f"choose from {', '.join([*sort_fault_names([*FAULTS, *(custom or ())]), ALL, NONE])}"
+
+
+def _parse_item(item: str, interval_s: float, custom: Collection[str] | None) -> list[NemesisSpec]:
+    """Parse one item of `--nemesis`: no spec for `none`, every fault for `all`, else one. Raises `UsageError`."""
+    if item in ("", NONE):
+        return []
+    name, *words = _split(item, ":")
+    if name == ALL:
+        return _parse_all(words, interval_s, custom or ())
+    if not is_known_fault(name, custom):
+        raise UsageError(f"--nemesis {name}: unknown fault; {_list_choices(custom)}")
+    lasting = _LASTING in words
+    try:
+        options = _parse_options(fault_type(name), [word for word in words if word != _LASTING])
+    except ValueError as error:
+        raise UsageError(f"--nemesis {item}: {error}") from error
+    interval = options.pop(_INTERVAL, interval_s)
+    assert isinstance(interval, float | int)
+    if lasting and ON in options:
+        raise UsageError(f"--nemesis {item}: a {_LASTING} fault begins at the end of the run, so it cannot have {ON}=")
+    if lasting and not fault_type(name).is_tolerable(options):
+        examples = "such as kill:leader, pause:minority or packets:delay=50ms"
+        raise UsageError(f"--nemesis {item}: only faults that any cluster must tolerate can be {_LASTING}, {examples}")
+    return [NemesisSpec(name, options, float(interval), lasting=lasting)]
+
+
+def _parse_all(words: Sequence[str], interval_s: float, custom: Collection[str]) -> list[NemesisSpec]:
+    """Return a spec for every fault, given the options of `all`, which may only set the interval."""
+    try:
+        (interval_s,) = [_parse_interval(word.removeprefix(f"{_INTERVAL}=")) for word in words] or [interval_s]
+    except ValueError as error:
+        raise UsageError(f"--nemesis {':'.join([ALL, *words])}: {ALL} takes only {_INTERVAL}=SECONDS") from error
+    names = [*(name for name, fault in FAULTS.items() if fault.is_in_all), *custom]
+    return [NemesisSpec(name, {}, interval_s, named=False) for name in names]
+
+
+def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | float]:
+    """Parse the options of one list item. A parameter of one kind selects that kind, unless a kind is specified.
+
+    Raises ValueError for an invalid, duplicate or conflicting option.
+    """
+    options: dict[str, str | float] = {}
+    for word in words:
+        key, value = _parse_option(fault, word)
+        if key in options:
+            raise ValueError(f"duplicate {key}")
+        options[key] = value
+    if fault.find_target(options) == SOURCE and ON not in options:
+        raise ValueError(f"{SOURCE} is the node that logged a line, so it needs {ON}=PATTERN")
+    if implied := _implied_kind(fault, options):
+        options.setdefault("kind", implied)
+    if conflict := fault.find_conflict(options):
+        raise ValueError(conflict)
+    return options
+
+
+def _implied_kind(fault: type[Fault], options: Mapping[str, object]) -> str | None:
+    """Return the kind that the first parameter selects; None if none does."""
+    return next((fault.kind_by_parameter[key] for key in options if key in fault.kind_by_parameter), None)
+
+
+def _parse_option(fault: type[Fault], word: str) -> tuple[str, str | float]:
+    """Parse one option, `WORD` or `NAME=NUMBER`. Return the name of its choice or parameter, and its value."""
+    name, separator, text = word.partition("=")
+    if not separator:
+        choices = (choice for choice, options in fault.choices.items() if word in options)
+        choice = fault.aim() if word == SOURCE else next(choices, None)
+        if choice is None:
+            raise ValueError(f"unknown option {word}; {_format_usage(fault)}")
+        return choice, word
+    if name == _INTERVAL:
+        return name, _parse_interval(text)
+    if name == ON:
+        return name, _parse_pattern(fault, word)
+    if name in fault.text_parameters and text:
+        return name, text
+    if name not in fault.parameters:
+        raise ValueError(f"unknown parameter {name}; {_format_usage(fault)}")
+    return name, fault.parameters[name].parse(text)
+
+
+def _parse_pattern(fault: type[Fault], word: str) -> str:
+    """Return the regular expression in `on=PATTERN` or `on=/PATTERN/`. Raises ValueError."""
+    pattern = word.removeprefix(f"{ON}=")
+    if re.fullmatch(_QUOTED_PATTERN, word):
+        pattern = pattern[1:-1]
+    pattern = re.sub(r"\\(.)", lambda escape: "/" if escape[1] == "/" else escape[0], pattern)
+    if problem := fault.find_trigger_problem(pattern):
+        raise ValueError(problem)
+    return pattern
+
+
+def _format_pattern(pattern: str) -> str:
+    """Return the option that `_parse_pattern` reads back, with each unescaped slash escaped."""
+    escaped = re.sub(r"\\.|/", lambda match: "\\/" if match[0] == "/" else match[0], pattern)
+    return f"{ON}=/{escaped}/"
+
+
+def _parse_interval(text: str) -> float:
+    try:
+        seconds = float(text.removesuffix("s"))
+    except ValueError:
+        seconds = 0.0
+    if not 0 < seconds < math.inf:
+        raise ValueError(f"interval={text}: must be a number of seconds greater than 0")
+    return seconds
+
+
+def _format_usage(fault: type[Fault]) -> str:
+    words = [f"{choice} {'|'.join(words)}" for choice, words in fault.choices.items()]
+    numbers = [f"{name}={parameter.example}" for name, parameter in fault.parameters.items()]
+    texts = [f"{name}={example}" for name, example in fault.text_parameters.items()]
+    trigger = [] if fault.is_triggered else [f"{ON}=/LOG PATTERN/"]
+    return f"{fault.name} takes {', '.join([*words, *numbers, *texts, *trigger, 'interval=SECONDS'])}"
+
+
+# -- writing -----------------------------------------------------------------------------------------------------------
+
+
+def format_nemesis(specs: Sequence[NemesisSpec]) -> str:
+    """Return the list that `parse_nemesis` reads back."""
+    items = (
+        format_spec(spec) if spec.named else f"{ALL}:{_INTERVAL}={format_number(spec.interval_s)}" for spec in specs
+    )
+    return ",".join(dict.fromkeys(items)) or NONE
+
+
+def format_spec(spec: NemesisSpec) -> str:
+    """Return the spec as one item of `--nemesis`, including its interval."""
+    lasting = f":{_LASTING}" if spec.lasting else ""
+    implied = _implied_kind(fault_type(spec.name), spec.given)  # redundant next to its parameter
+    options = {key: value for key, value in spec.given.items() if (key, value) != ("kind", implied)}
+    return f"{format_fault(spec.name, options)}{lasting}:{_INTERVAL}={format_number(spec.interval_s)}"
+
+
+def format_fault(name: str, request: Mapping[str, object]) -> str:
+    """Return an item of a list: `clock:offset:leader:offset=2000ms`."""
+    fault, words = fault_type(name), []
+    for key, value in request.items():
+        if NODES in request and key == fault.aim() and value not in fault.shapes_for_nodes:
+            continue  # the named nodes replace it
+        if key == ON:
+            words.append(_format_pattern(str(value)))
+        elif isinstance(value, str):
+            words.append(f"{key}={value}" if key in fault.text_parameters else value)
+        elif key in fault.parameters and isinstance(value, int | float):
+            words.append(f"{key}={fault.parameters[key].format(value)}")
+    return ":".join([name, *words])

@@ -1,0 +1,213 @@
+"""Schedules the faults that trace events (`events`) or log lines (`on=`) trigger, concurrently with all other faults.
+
+The other faults come from a generator, whose thread may block for seconds while it waits for a leader. A triggered
+fault on that thread would miss the events of that election. So each type of triggered fault has a task of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import closing
+from random import Random
+
+from splitbrain.harness.environments.base import FaultActions, Future
+from splitbrain.harness.generator.interpreter import Completion
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
+from splitbrain.harness.nemesis.fault import ON
+from splitbrain.harness.nemesis.faults.events import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
+from splitbrain.harness.nemesis.history import Continued, Skipped
+from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
+from splitbrain.harness.nemesis.selection import RecurringFault
+from splitbrain.harness.nemesis.targets import SOURCE, Trigger
+from splitbrain.harness.nemesis.watchers import LogWatcher, TraceWatcher
+from splitbrain.harness.nemesis.worker import Nemesis
+
+_TRIGGER_TIMEOUT_S = 2.0
+"""How long a scheduled triggered fault waits for its trace event or its log line."""
+
+_EARLY_LINE_NS = 1_000_000_000
+"""How much earlier than in the recorded run a log line may come, and still trigger a scheduled fault."""
+
+_MIN_DURATION_S = {"cut": 0.3, "pause": 0.2}
+_RETRY_S = 0.1
+_PREFERRED_KIND_PROBABILITY = 0.5
+
+
+class TriggerScheduler:
+    """Injects the triggered faults of a run that starts now.
+
+    A fault that is still unproved at the time limit stays active until the run heals all faults. So does any fault
+    once `has_ended_early()` is true.
+    """
+
+    def __init__(
+        self,
+        environment: FaultActions,
+        nemesis: Nemesis,
+        random: Random,
+        limit_s: float,
+        has_ended_early: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._has_ended_early = has_ended_early
+        self._pending_operations = 0
+        self._environment = environment
+        self._nemesis = nemesis
+        self._random = random
+        self._watcher = TraceWatcher(environment, random)
+        self._limit_s = limit_s
+        self._origin_ns = environment.now_ns()
+        self._deadlines = Deadlines.for_run(self._origin_ns, limit_s)
+
+    async def run_during(
+        self, phase: Awaitable[None], faults: Sequence[RecurringFault], schedule: Schedule | None
+    ) -> None:
+        """Await `phase` while injecting triggered faults: those of the schedule if there is one, else at random."""
+        environment, done = self._environment, self._environment.future()
+        triggered = {fault.fault.name: fault for fault in faults if fault.has_trigger and schedule is None}
+        windows = [window for window in schedule or () if window.has_trigger]
+        requests = [*(fault.given for fault in triggered.values()), *(window.asked for window in windows)]
+        logs = LogWatcher(environment, {str(request[ON]) for request in requests if ON in request})
+        remaining = {*triggered, *(window.fault for window in windows)}
+
+        async def inject(name: str) -> None:
+            if name not in triggered:
+                await self._inject_scheduled([window for window in windows if window.fault == name], logs)
+            elif ON in triggered[name].given:
+                await self._inject_after_lines(triggered[name], logs)
+            else:
+                await self._inject_randomly(triggered[name], is_alone=len(faults) == 1)
+            remaining.remove(name)
+            if not remaining:
+                _complete_future(done)
+
+        with closing(self._watcher), closing(logs):
+            for name in sorted(remaining):
+                environment.spawn(inject(name))
+            await phase
+            if self._has_ended_early():
+                # The tasks may sleep until the time limit. They do nothing more, so only their operations must finish.
+                self._deadlines = Deadlines.for_run(self._origin_ns, 0)
+                while self._pending_operations:
+                    await environment.sleep(_RETRY_S)
+            elif remaining:
+                await done
+
+    async def _start(
+        self,
+        name: str,
+        request: Mapping[str, object],
+        resolved: Mapping[str, object] | None = None,
+        trigger: Trigger | None = None,
+    ) -> Completion:
+        return await self._unless_ended(lambda: self._nemesis.start(name, request, resolved, trigger))
+
+    async def _stop(self, name: str, only_if_proved: bool = False) -> Completion:
+        return await self._unless_ended(lambda: self._nemesis.stop(name, only_if_proved))
+
+    async def _unless_ended(self, operation: Callable[[], Awaitable[Completion]]) -> Completion:
+        """Run an operation of the nemesis, or skip it if the main phase has ended early."""
+        if self._has_ended_early():
+            return Completion("info", value=Skipped(reason="the main phase is over"))
+        self._pending_operations += 1
+        try:
+            return await operation()
+        finally:
+            self._pending_operations -= 1
+
+    async def _inject_after_lines(self, fault: RecurringFault, logs: LogWatcher) -> None:
+        """Inject the fault whenever a node logs a matching line while it is not active, for its usual duration."""
+        name, pattern, after_ns = fault.fault.name, str(fault.given[ON]), self._origin_ns
+        while trigger := await logs.wait_for_trigger(pattern, after_ns, self._deadlines.last_begin_ns):
+            after_ns = self._environment.now_ns()
+            completion = await self._start(name, random_request(fault, self._random), trigger=trigger)
+            if not isinstance(completion.value, Skipped):
+                await self._stop_after(name, (0.5 + self._random.random()) * build_cycle(fault).on_s)
+
+    async def _inject_randomly(self, fault: RecurringFault, is_alone: bool) -> None:
+        """Inject the fault after randomly sampled trace events.
+
+        If it is the only fault (`is_alone`) and no rare event occurs, trigger on a common event to disturb the cluster.
+        Repeats until shortly before the time limit. The event's policy, or an armed follow-up, shapes the fault's kind,
+        its duration and the cooldown after it.
+        """
+        random, last_ns, name = self._random, self._deadlines.last_begin_ns, fault.fault.name
+        event_filter, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)
+        await self._sleep(interval_s / 4)
+        while self._after_ns(_RETRY_S) < last_ns and not self._has_ended_early():
+            trigger = await self._watcher.wait_for_trigger(
+                event_filter, min(self._after_ns(interval_s / 2 + _RETRY_S), last_ns)
+            )
+            if trigger is None and is_alone and event_filter == ANY:
+                trigger = await self._watcher.wait_for_trigger(COMMON_EVENT, last_ns)
+                self._watcher.follow(event_filter)  # catch the rare events that this fault causes
+            if trigger is None:
+                continue
+            policy = RARE_EVENTS.get(trigger.kind, DEFAULT_POLICY) if event_filter == ANY else DEFAULT_POLICY
+            request = {**random_request(fault, random), "record": trigger.kind}
+            if (
+                preferred := [kind for kind in policy.preferred_kinds if kind in fault.kinds]
+            ) and random.random() < _PREFERRED_KIND_PROBABILITY:
+                request["kind"] = random.choice(preferred)
+            if trigger.follow_up is not None and trigger.follow_up in fault.kinds:
+                request["kind"] = trigger.follow_up
+            if isinstance((await self._start(name, request, trigger=trigger)).value, Skipped):
+                continue
+            self._watcher.arm_follow_up(trigger.node, str(request["kind"]))
+            max_duration_s = 0 if request["kind"] == "replay" else policy.max_duration_s
+            await self._stop_after(
+                name, _MIN_DURATION_S.get(str(request["kind"]), 1e-3) + random.random() ** 3 * max_duration_s
+            )
+            self._watcher.ignore(trigger.kind, self._after_ns(random.random() * policy.cooldown_intervals * interval_s))
+
+    async def _inject_scheduled(self, windows: Sequence[FaultWindow], logs: LogWatcher) -> None:
+        """Inject faults at their scheduled times, for their scheduled durations.
+
+        A fault with a log pattern waits for a line around that time, and an unresolved one for its trace event.
+        """
+        for window in sorted(windows, key=lambda window: window.begin_ns):
+            begin_ns, trigger, resolved = self._origin_ns + window.begin_ns, None, window.resolved
+            if not await self._sleep_until(begin_ns - (_EARLY_LINE_NS if ON in window.asked else 0)):
+                return
+            if ON in window.asked:
+                until_ns = min(begin_ns + int(_TRIGGER_TIMEOUT_S * 1e9), self._deadlines.end_ns)
+                trigger = await logs.wait_for_trigger(str(window.asked[ON]), self._environment.now_ns(), until_ns)
+                begin_ns = self._environment.now_ns()
+                if trigger is not None and fault_type(window.fault).find_target(window.asked) == SOURCE:
+                    resolved = None  # this time, another node may have logged the line
+            elif resolved is None:
+                until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)
+                trigger = await self._watcher.wait_for_trigger(str(window.asked["record"]), until_ns)
+                begin_ns = self._environment.now_ns()
+            await self._start(window.fault, window.asked, resolved, trigger)
+            if window.end_ns is not None and await self._sleep_until(begin_ns + window.end_ns - window.begin_ns):
+                await self._stop(window.fault)
+
+    async def _stop_after(self, name: str, seconds: float) -> None:
+        """Stop the fault after `seconds`, retrying until it is proved or the time limit is reached."""
+        # Stop before the time limit: the run may be extended to prove another fault, which this one could prevent.
+        due_ns = max(self._environment.now_ns() + 1, min(self._after_ns(seconds), self._deadlines.end_ns - 1))
+        while await self._sleep_until(due_ns):
+            if not isinstance((await self._stop(name, only_if_proved=True)).value, Continued):
+                return
+            due_ns = self._after_ns(_RETRY_S)
+
+    async def _sleep(self, seconds: float) -> bool:
+        """Sleep for `seconds` or until the time limit. Return whether the sleep ended before the time limit."""
+        return await self._sleep_until(self._after_ns(seconds))
+
+    async def _sleep_until(self, time_ns: int) -> bool:
+        """Sleep until `time_ns` or the time limit, whichever is first. Return whether `time_ns` was first."""
+        woken = self._environment.future()
+        self._environment.call_at(min(time_ns, self._deadlines.end_ns), lambda: _complete_future(woken))
+        await woken
+        return time_ns < self._deadlines.end_ns
+
+    def _after_ns(self, seconds: float) -> int:
+        """Return the run's time `seconds` from now, in nanoseconds."""
+        return self._environment.now_ns() + int(seconds * 1e9)
+
+
+def _complete_future(future: Future[None]) -> None:
+    if not future.done():  # its waiter may have been cancelled
+        future.set_result(None)

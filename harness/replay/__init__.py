@@ -1,0 +1,1 @@
+"""Repeat a recorded run, and compare the replay with the original."""

@@ -1,0 +1,94 @@
+"""Count how often the replays of a run reproduce its failure, and turn that into an exit code for `git bisect`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.failure_rate import upper_bound
+from splitbrain.harness.replay.artefact import first_signature
+from splitbrain.harness.signature import Signature, all_signatures, legacy_signature, signature_of
+
+_CONFIDENCE = 0.95
+
+GOOD, BAD, CANNOT_TELL = 0, 1, 125
+"""The exit codes that `git bisect run` understands."""
+
+
+# -- how often ---------------------------------------------------------------------------------------------------------
+
+
+class Tally(msgspec.Struct, frozen=True):
+    """How many conclusive replays failed with the signature `failure`, and the resulting failure rate.
+
+    `other` counts replays that failed differently. If `failure` is None, every failure matches. `low` and `high` bound
+    the exact 95 % confidence interval (Clopper and Pearson, 1934). Inconclusive replays are counted only in `unknown`.
+    """
+
+    failure: Signature | None
+    failed: int
+    other: int
+    conclusive: int
+    unknown: int
+    low: float
+    high: float
+
+    def __str__(self) -> str:
+        if not self.conclusive:
+            return f"inconclusive: none of {self.unknown} replays reached a verdict"
+        how = f" as recorded ({self.failure})" if self.failure else ""
+        others = f", {self.other} differently" if self.other else ""
+        unknown = f"; {self.unknown} more were inconclusive" if self.unknown else ""
+        rate = f"the failure rate is {self.low:.1%} to {self.high:.1%} with 95 % confidence"
+        return f"{self.failed} of {self.conclusive} replays failed{how}{others}{unknown}: {rate}"
+
+
+def tally_replays(failure: Signature | None, outcomes: Sequence[Results]) -> Tally:
+    """Count the outcomes of the replays of a run whose signature was `failure`."""
+    invalid = [results for results in outcomes if results.verdict == Verdict.INVALID]
+    same = [find_recurrence(failure, results) is not None for results in invalid]
+    conclusive = sum(results.verdict != Verdict.UNKNOWN for results in outcomes)
+    low, high = confidence_interval(sum(same), conclusive)
+    return Tally(failure, sum(same), len(same) - sum(same), conclusive, len(outcomes) - conclusive, low, high)
+
+
+def find_recurrence(
+    recorded: Signature | None, results: Results, same_shape: bool = False, may_be_legacy: bool = True
+) -> Signature | None:
+    """Return the signature of a violation of the recorded rule, or None. Without a recorded one, any violation matches.
+
+    With `may_be_legacy`, the recorded signature also matches if it equals the legacy signature of its check.
+    """
+    if recorded is None:
+        return first_signature(results)
+    name = recorded.checker
+    if (check := results.failed_checks.get(name)) is None:
+        return None
+
+    def is_same(signature: Signature) -> bool:
+        return signature == recorded if same_shape else signature.rule == recorded.rule
+
+    first = signature_of(name, check) if may_be_legacy and is_same(legacy_signature(name, check)) else None
+    return next(filter(is_same, all_signatures(name, check)), first)
+
+
+def confidence_interval(failed: int, runs: int, confidence: float = _CONFIDENCE) -> tuple[float, float]:
+    """Return the exact two-sided confidence interval of the failure rate, given `failed` of `runs`."""
+    if runs == 0:
+        return 0.0, 1.0
+    one_sided = (1 + confidence) / 2
+    return 1 - upper_bound(runs - failed, runs, one_sided), upper_bound(failed, runs, one_sided)
+
+
+def bisect_code(failure: Signature | None, outcomes: Sequence[Results]) -> int:
+    """Return the exit code for `git bisect run`: 1 if the recorded check fails, 0 if all is valid, else 125.
+
+    Comparing the check is enough: one bug may look different from version to version.
+    """
+    if any(failure is None or name == failure.checker for results in outcomes for name in results.failed_checks):
+        return BAD
+    valid = bool(outcomes) and all(results.verdict == Verdict.VALID for results in outcomes)
+    return GOOD if valid else CANNOT_TELL

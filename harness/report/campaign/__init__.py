@@ -1,0 +1,1 @@
+"""The reports of a campaign: for a terminal, a browser and CI."""

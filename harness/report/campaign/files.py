@@ -1,0 +1,66 @@
+"""Write the reports of a finished campaign, and render its Markdown report, which compares it with earlier ones."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from splitbrain.harness.campaign.directory import CampaignDirectory
+from splitbrain.harness.campaign.gate.compare import compare_campaigns
+from splitbrain.harness.campaign.gate.failures import FailureGroup, count_flaky
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.escape import markdown as escape
+from splitbrain.harness.report.campaign.earlier import describe_first_bad_version, load_campaign_history
+from splitbrain.harness.report.campaign.markdown import render_changes, render_failure_table, render_section
+from splitbrain.harness.report.campaign.page import render_campaign_page
+from splitbrain.harness.store import replace_file
+from splitbrain.harness.stored_runs import catalogue as catalogue
+from splitbrain.harness.stored_runs.row import Row, count_outcomes
+
+
+def write_campaign_reports(campaign: CampaignDirectory) -> None:
+    """Write `report.md` and `report.html` for a finished campaign, from its rows and those of earlier campaigns."""
+    with catalogue.open_catalogue(campaign.store) as index:
+        index.refresh()
+        history = load_campaign_history(campaign, index)
+    text = render_campaign_report(
+        campaign.name, history.audit.rows, history.previous_rows, history.all_rows, history.audit.planned.missing
+    )
+    for path, content in ((campaign.report, text), (campaign.page, render_campaign_page(history))):
+        try:
+            replace_file(path, content.encode(errors="backslashreplace"))
+        except OSError as error:
+            raise EnvironmentFailure(f"{path} cannot be written: {error.strerror}") from error
+
+
+def render_campaign_report(
+    name: str, rows: Sequence[Row], previous: Sequence[Row], history: Sequence[Row], missing: Sequence[str] = ()
+) -> str:
+    """Render the Markdown report on a campaign's rows.
+
+    `previous` has the rows of the preceding campaign. `history` has the store's rows in the cells of both campaigns,
+    including `rows`. A failure is known if any earlier row in `history` has it.
+    """
+    began = min((row.began for row in rows), default=0.0)
+    comparison = compare_campaigns([row for row in history if row.began < began], rows)
+    counts = ", ".join(f"{count} {kind}" for kind, count in count_outcomes(rows).items())
+    tested = ", ".join(dict.fromkeys(row.cell.tested for row in rows)) or "nothing"
+    lines = [f"# {escape(name)}", "", f"{len(rows)} runs: {counts}. Tested: {escape(tested)}.", ""]
+    lines += render_section("Missing", [f"- {escape(message)}" for message in missing]) if missing else []
+    lines += _render_failures("New failures", comparison.new, history) or ["No new failure.", ""]
+    lines += _render_failures("Known failures", comparison.known, history)
+    lines += render_changes(compare_campaigns(previous, rows))
+    flaky, repeated = count_flaky(history)
+    share = f" ({100 * flaky / repeated:.1f} %)" if repeated else ""
+    lines += render_section("Flaky", [f"{flaky} of {repeated} repeated runs had a different verdict{share}."])
+    return "\n".join(lines)
+
+
+def _render_failures(title: str, failures: Sequence[FailureGroup], history: Sequence[Row]) -> list[str]:
+    return (
+        render_section(
+            title,
+            render_failure_table(failures, [describe_first_bad_version(failure, history) for failure in failures]),
+        )
+        if failures
+        else []
+    )

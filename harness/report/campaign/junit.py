@@ -1,0 +1,86 @@
+"""Render a campaign as JUnit XML, which every CI system reads.
+
+Each run is a test case whose class name is its cell. An invalid run is a failure, and a crash is an error. JUnit has no
+status for a run without a verdict or for an accepted failure, so both are reported as skipped, with their reason. The
+gate's findings are the test cases of a second suite.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from xml.etree import ElementTree
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, Baseline
+from splitbrain.harness.campaign.gate.decision import Finding, GateDecision
+from splitbrain.harness.escape import xml as _text
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.row import Outcome, Row
+
+
+def render_junit(
+    name: str,
+    rows: Sequence[Row],
+    decision: GateDecision,
+    shrunk: Mapping[str, Sequence[str]] = {},
+    baseline: Baseline = EMPTY_BASELINE,
+) -> str:
+    """Return the XML document. `shrunk` maps runs to their shrunk timelines."""
+    root = ElementTree.Element("testsuites", name=_text(name))
+    runs = _add_suite(root, name, len(rows), sum(row.seconds for row in rows))
+    for row in rows:
+        new = [failure for failure in row.failures if not baseline.accepts(row, failure)]
+        _add_run(runs, row, new, shrunk.get(row.run, ()))
+    _set_counts(runs)
+    gate = _add_suite(root, f"{name} gate", len(decision.findings), 0.0)
+    for finding in decision.findings:
+        _add_finding(gate, finding)
+    _set_counts(gate)
+    ElementTree.indent(root)
+    return '<?xml version="1.0" encoding="utf-8"?>\n' + ElementTree.tostring(root, encoding="unicode") + "\n"
+
+
+def _add_suite(root: ElementTree.Element, name: str, tests: int, seconds: float) -> ElementTree.Element:
+    return ElementTree.SubElement(root, "testsuite", name=_text(name), tests=str(tests), time=f"{seconds:.3f}")
+
+
+def _set_counts(suite: ElementTree.Element) -> None:
+    """Set the suite's `failures`, `errors` and `skipped` attributes from its test cases."""
+    for tag, attribute in (("failure", "failures"), ("error", "errors"), ("skipped", "skipped")):
+        suite.set(attribute, str(len(suite.findall(f"testcase/{tag}"))))
+
+
+def _add_run(suite: ElementTree.Element, row: Row, new: Sequence[Signature | None], shrunk: Sequence[str]) -> None:
+    """Add the test case for a run. `new` lists the run's failures that the baseline does not accept.
+
+    An invalid run without new failures is marked as skipped, as is an unknown or inconclusive run.
+    """
+    name = f"seed {row.seed}" if row.job is None else f"{row.job} seed {row.seed}"
+    case = ElementTree.SubElement(
+        suite, "testcase", classname=_text(str(row.cell)), name=_text(name), time=f"{row.seconds:.3f}"
+    )
+    if row.verdict is Outcome.INVALID and not new:
+        _add_outcome(case, "skipped", f"known: {row.signature}", "")
+    elif row.verdict is Outcome.INVALID:
+        title = str(new[0] or "invalid, without a signature")
+        lines = [row.reason, *(f"also: {failure}" for failure in new[1:]), row.run, row.command, *shrunk]
+        _add_outcome(case, "failure", title, title).text = _text("\n".join(lines))
+    elif row.verdict is Outcome.CRASH:
+        _add_outcome(case, "error", row.ended, "crash").text = _text(f"{row.reason}\n{row.run}")
+    elif row.verdict is not Outcome.VALID:
+        _add_outcome(case, "skipped", f"{row.verdict}: {row.reason}", "")
+
+
+def _add_finding(suite: ElementTree.Element, finding: Finding) -> None:
+    """Add a test case for a finding of the gate, which fails unless the finding is valid."""
+    case = ElementTree.SubElement(suite, "testcase", classname="gate", name=_text(finding.check), time="0.000")
+    if finding.verdict is not Verdict.VALID:
+        _add_outcome(case, "failure", finding.reason, finding.verdict.value)
+
+
+def _add_outcome(case: ElementTree.Element, tag: str, message: str, kind: str) -> ElementTree.Element:
+    """Add and return a child element `tag`, such as `failure`, with a message and, if given, the type `kind`."""
+    element = ElementTree.SubElement(case, tag, message=_text(message))
+    if kind:
+        element.set("type", _text(kind))
+    return element

@@ -1,0 +1,101 @@
+"""Reports in Markdown: tables, the gate's decision, and the comparison of two campaigns."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+
+from splitbrain.harness.campaign.gate.compare import CellSlowdown, Comparison
+from splitbrain.harness.campaign.gate.decision import GateDecision
+from splitbrain.harness.campaign.gate.failures import FailureGroup
+from splitbrain.harness.escape import markdown as escape
+from splitbrain.harness.escape import terminal
+from splitbrain.harness.report.campaign.text import describe_tested
+
+
+def render_gate_report(
+    name: str, decision: GateDecision, explanations: Mapping[int, Sequence[str]] = {}, artefact: str | None = None
+) -> str:
+    """Render the report of a gate: the decision first, then the failures and all findings.
+
+    `explanations` maps the number of a failure, counted from 1, to the lines that explain it. `artefact` is the name of
+    the CI artefact that contains the images.
+    """
+    status = "passed" if decision.passed else "not passed"
+    counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
+    lines = [f"# {escape(name)}: gate {status} ({decision.verdict})", "", escape(describe_tested(decision)), ""]
+    lines += [f"{escape(decision.statement)}.", "", f"Runs: {counts}.", ""]
+    lines += render_section("Failures", render_failure_table(decision.failures)) if decision.failures else []
+    for number, failure in enumerate(decision.failures, 1):
+        if number in explanations:
+            lines += [f"### {number}. {escape(failure.title)}", "", *render_code_block(explanations[number]), ""]
+    if decision.unused:
+        lines += render_section(
+            "Accepted failures that did not occur", [f"- {escape(str(entry))}" for entry in decision.unused]
+        )
+    lines += [line for notice in decision.notices for line in (f"{escape(notice)}.", "")]
+    if artefact and decision.failures:
+        lines += [f"The artefact {escape(artefact)} has an image of each, and the pages of all runs.", ""]
+    checks = [[finding.check, finding.verdict.value, finding.reason] for finding in decision.findings]
+    lines += render_section("Checks", render_table(["check", "verdict", "reason"], checks))
+    return "\n".join(lines)
+
+
+def render_comparison(before: str, after: str, comparison: Comparison) -> str:
+    """Return what changed from one campaign to another."""
+    kinds = [[kind, str(count), str(comparison.counts_after[kind])] for kind, count in comparison.counts_before.items()]
+    lines = [f"# {escape(before)} and {escape(after)}", "", *render_table(["runs", "before", "after"], kinds), ""]
+    new = comparison.new
+    lines += render_section("New failures", render_failure_table(new)) if new else ["No new failure.", ""]
+    lines += render_section("Failures in both", render_failure_table(comparison.known)) if comparison.known else []
+    return "\n".join([*lines, *render_changes(comparison)])
+
+
+def render_changes(comparison: Comparison) -> list[str]:
+    """Return the sections on failures that are gone or were not run again, and on cells that became slower."""
+    lines = []
+    for title, failures in (("Gone", comparison.gone), ("Not run this time", comparison.not_run)):
+        lines += render_section(title, render_failure_table(failures)) if failures else []
+    return lines + (render_section("Slower", _render_slowdown_table(comparison.slower)) if comparison.slower else [])
+
+
+def render_section(title: str, lines: Sequence[str]) -> list[str]:
+    return [f"## {title}", "", *lines, ""]
+
+
+def render_failure_table(failures: Sequence[FailureGroup], versions: Sequence[str] | None = None) -> list[str]:
+    """Render a table with a row for each kind of failure. `versions` gives the first bad version of each."""
+    headers = ["failure", "runs", "known", "seed", "run", "to run again"]
+    rows = [
+        [
+            *(failure.title, str(failure.count), "yes" if failure.known else "no"),
+            *(str(failure.example.seed), failure.example.run, failure.example.command),
+        ]
+        for failure in failures
+    ]
+    if versions is not None:
+        headers.append("first bad version")
+        rows = [[*row, version] for row, version in zip(rows, versions, strict=True)]
+    return render_table(headers, rows)
+
+
+def render_code_block(lines: Sequence[str]) -> list[str]:
+    """Render the lines as a code block, with a fence longer than any run of backticks in them."""
+    longest = max((len(run) for line in lines for run in re.findall("`+", line)), default=0)
+    fence = "`" * max(3, longest + 1)
+    return [f"{fence}text", *map(terminal, lines), fence]
+
+
+def render_table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+    """Return the lines of a table."""
+    lines = [[escape(cell) for cell in row] for row in (headers, *rows)]
+    return [_render_row(lines[0]), _render_row(["---"] * len(headers)), *map(_render_row, lines[1:])]
+
+
+def _render_row(cells: Sequence[str]) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+def _render_slowdown_table(slower: Sequence[CellSlowdown]) -> list[str]:
+    rows = [[slowdown.cell, slowdown.figure, f"{slowdown.before:.3g}", f"{slowdown.after:.3g}"] for slowdown in slower]
+    return render_table(["cell", "median of", "before", "after"], rows)

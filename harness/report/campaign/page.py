@@ -1,0 +1,364 @@
+"""The HTML report of a campaign: its failures, a matrix of verdicts, and a comparison with earlier campaigns.
+
+The page is a single self-contained file that links to the pages of its runs. Its only script copies commands.
+
+All strings are escaped. `url_for` maps the path of a run or campaign in the store to the URL of its page.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+from urllib.parse import quote
+
+from splitbrain.harness.campaign.gate.compare import compare_campaigns
+from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gate
+from splitbrain.harness.campaign.gate.failures import FailureGroup, find_repeated_tests
+from splitbrain.harness.campaign.summary import summarise
+from splitbrain.harness.escape import shell
+from splitbrain.harness.options import OPTIONS, format_value
+from splitbrain.harness.report.campaign.earlier import CampaignHistory, describe_first_bad_version
+from splitbrain.harness.report.campaign.text import explain_verdict
+from splitbrain.harness.report.html import (
+    Table,
+    escape_html,
+    render_commands,
+    render_document,
+    render_section,
+    render_table,
+    render_table_section,
+)
+from splitbrain.harness.report.shrink import render_shrunk_run
+from splitbrain.harness.shrink.summary import SHRUNK
+from splitbrain.harness.store import PAGE
+from splitbrain.harness.stored_runs.catalogue import CampaignCounts
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, OUTCOMES_BY_SEVERITY, Outcome, Row
+
+_MAX_SLOWEST_RUNS = 5
+_MAX_FLAKY_TESTS = 10
+_SECONDARY_VIOLATION_NOTE = "This is not the first violation of the run. Its page shows all of them."
+_MAX_LINKS = 200
+
+Link = Callable[[str], str]
+"""Maps the path of a run or campaign in the store to the URL of its page."""
+
+_MAX_MARKS_PER_CELL = 400
+"""If a cell has more runs than this, only the runs that are not valid get a mark."""
+
+_MAX_COLUMNS = 8
+_MAX_CAMPAIGNS = 60
+_HEIGHT, _WIDTH, _MAX_COLUMN_WIDTH = 120, 1060, 40
+
+
+def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> str:
+    """Render the page. Without `link`, its URLs are file paths relative to the campaign's directory."""
+    url_for = link or (lambda path: _build_relative_url(history, path))
+    audit = history.audit
+    plan = audit.definition.load_plan()
+    decision = evaluate_gate(audit.rows, plan.gate, planned=audit.planned)
+    summary = summarise(history.campaign, audit.planned.runs, audit.rows, audit.planned.missing)
+    return render_document(
+        title=f"{history.campaign.name}: {summary.verdict}",
+        verdict=summary.verdict,
+        heading=explain_verdict(summary),
+        sentence=f"{decision.statement[:1].upper()}{decision.statement[1:]}.",
+        notes=[_describe_campaign(history, plan.name)],
+        commands=_suggest_commands(history),
+        main="".join(_render_sections(history, decision, url_for)),
+        scripts=["copy"],
+    )
+
+
+def _describe_campaign(history: CampaignHistory, plan: str) -> str:
+    """Return a note with the tested systems, the plan, the start time, the run count and the versions."""
+    rows = history.audit.rows
+    versions = ", ".join(dict.fromkeys(row.version for row in rows if row.version)) or "unknown"
+    began = datetime.fromtimestamp(history.audit.definition.began).strftime("%Y-%m-%d %H:%M")
+    state = "" if history.audit.planned.finished else " It has not ended yet."
+    tested = ", ".join(dict.fromkeys(cell.tested for cell in history.audit.definition.cells))
+    runs = f"{len(rows)} of {history.audit.planned.runs} runs, version {versions}"
+    return f"Tested: {tested}. Plan {plan}, begun {began}, {runs}.{state}"
+
+
+def _suggest_commands(history: CampaignHistory) -> list[tuple[str, str]]:
+    """Return a (purpose, command) pair to resume the campaign or, if it has finished, to run its gate."""
+    if not history.audit.planned.finished:
+        return [("continue", history.audit.definition.resume_command(history.campaign.path))]
+    return [("decide", f"splitbrain gate {shell(str(history.campaign.path))}")]
+
+
+def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: Link) -> Iterable[str]:
+    """Yield the page's sections, some of them empty. A failure is known if an earlier run in the store has it."""
+    rows, began = history.audit.rows, min((row.began for row in history.audit.rows), default=0.0)
+    comparison = compare_campaigns([row for row in history.all_rows if row.began < began], rows)
+    yield render_section("New failures", *(_render_failure(failure, history, url_for) for failure in comparison.new))
+    yield render_section(
+        "Known failures", *(_render_failure(failure, history, url_for) for failure in comparison.known)
+    )
+    yield render_section("Missing", _render_list(history.audit.planned.missing))
+    yield render_section("All runs", _render_matrix(history.audit.definition.cells, rows, url_for))
+    yield _render_changes(history, url_for)
+    yield (
+        render_section(
+            "All campaigns of this plan", _render_trend(history.plan_campaigns, history.campaign.name, url_for)
+        )
+        if len(history.plan_campaigns) > 1
+        else ""
+    )
+    axes = _find_varied_axes(history.audit.definition.cells)
+    yield render_section("The slowest runs", _render_slowest_runs(rows, axes, url_for))
+    yield render_section("Seeds with changing verdicts", _render_flaky_tests(history, url_for))
+    checks = [(finding.check, finding.verdict.value, finding.reason) for finding in decision.findings]
+    yield render_table_section(Table("Checks of the gate", ("check", "verdict", "reason"), checks))
+
+
+def _render_failure(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
+    """Render a kind of failure: its earliest run, first bad version and shrunk run, and links to its other runs."""
+    example = failure.example
+    first_bad_version = describe_first_bad_version(failure, history.all_rows)
+    others = [
+        row
+        for row in history.audit.rows
+        if row.verdict is Outcome.INVALID and failure.signature in row.failures and row.run != example.run
+    ]
+    return (
+        f'<section class="evidence"><h3><span class="count">{failure.count} &times;</span> '
+        f"{escape_html(failure.title)}</h3>"
+        f"<p>{escape_html(example.reason if failure.signature == example.signature else _SECONDARY_VIOLATION_NOTE)}</p>"
+        f'<p><a href="{escape_html(url_for(example.run))}">See seed {escape_html(example.seed)}</a> '
+        f"of {escape_html(example.cell)}. "
+        f'<span class="note">First bad version: {escape_html(first_bad_version)}.</span></p>'
+        + _render_shrunk_run(failure, history, url_for)
+        + (f"<p>The other runs:</p>{_render_marks(others[:_MAX_LINKS], url_for)}" if others else "")
+        + render_commands([("run again", example.command)] if example.command else [])
+        + "</section>"
+    )
+
+
+def _render_shrunk_run(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
+    """Render the shrunk run of the failure's example, with a link. Empty if it was not shrunk."""
+    example = failure.example
+    lines = "\n".join(map(escape_html, render_shrunk_run(history.campaign.store / example.run, failure.signature)))
+    address = escape_html(url_for(f"{example.run}/{SHRUNK}"))
+    return f'<p>Shrunk to <a href="{address}">this run</a>:</p><pre tabindex="0">{lines}</pre>' if lines else ""
+
+
+def _render_changes(history: CampaignHistory, url_for: Link) -> str:
+    """Render the new failures, resolved failures and slowdowns since the previous campaign of the same plan."""
+    if history.previous_name is None:
+        return ""
+    comparison = compare_campaigns(history.previous_rows, history.audit.rows)
+    kinds = {"new": comparison.new, "gone": comparison.gone, "not run this time": comparison.not_run}
+    rows = [
+        [change, escape_html(failure.title), str(failure.count)]
+        for change, failures in kinds.items()
+        for failure in failures
+    ]
+    rows += [
+        [
+            "slower",
+            escape_html(slowdown.cell),
+            escape_html(f"{slowdown.figure} {slowdown.before:.3g} → {slowdown.after:.3g}"),
+        ]
+        for slowdown in comparison.slower
+    ]
+    url = escape_html(url_for(history.previous_name))
+    intro = f'<p>Compared with <a href="{url}">{escape_html(history.previous_name)}</a>'
+    if not rows:
+        return render_section("Since the last campaign", f"{intro}: the same failures, and no cell is slower.</p>")
+    return render_section(
+        "Since the last campaign", f"{intro}:</p>", render_table(("change", "what", "runs or figure"), rows)
+    )
+
+
+def _render_slowest_runs(rows: Sequence[Row], axes: Sequence[str], url_for: Link) -> str:
+    """Render a table of the runs that took longest, with their values on `axes`."""
+    slowest = sorted(rows, key=lambda row: -row.seconds)[:_MAX_SLOWEST_RUNS]
+    cells = [
+        [
+            f'<a href="{escape_html(url_for(row.run))}">{escape_html(row.seed)}</a>',
+            f"{row.seconds:.1f} s",
+            _format_p99(row),
+            escape_html(_format_axes(row.cell, axes)),
+        ]
+        for row in slowest
+    ]
+    columns = ("seed", "took", "latency, 99 %", "test")
+    return render_table(columns[: None if axes else -1], [row[: len(columns) if axes else -1] for row in cells])
+
+
+def _format_p99(row: Row) -> str:
+    p99_ms = row.statistics.p99_ms if row.statistics else None
+    return "" if p99_ms is None else f"{p99_ms:.1f} ms"
+
+
+def _render_flaky_tests(history: CampaignHistory, url_for: Link) -> str:
+    """Render a table of the flaky tests in this and other campaigns, most repeated first. Empty if there are none."""
+    flaky = sorted((test for test in find_repeated_tests(history.all_rows) if test.flaky), key=lambda test: -test.runs)
+    cells = [
+        [
+            f'<a href="{escape_html(url_for(test.example.run))}">{escape_html(test.seed)}</a>',
+            f"{test.invalid} of {test.runs}",
+            escape_html(test.version),
+            escape_html(test.cell),
+        ]
+        for test in flaky[:_MAX_FLAKY_TESTS]
+    ]
+    return render_table(("seed", "invalid", "version", "test"), cells) if cells else ""
+
+
+def _render_list(items: Sequence[str]) -> str:
+    return f"<ul>{''.join(f'<li>{escape_html(item)}</li>' for item in items)}</ul>" if items else ""
+
+
+def _build_relative_url(history: CampaignHistory, path: str) -> str:
+    """Return the relative URL of the page of a run or campaign, or of its directory if it has no page."""
+    page = PAGE if (history.campaign.store / path / PAGE).exists() else ""
+    return f"../{quote(path)}/{page}"
+
+
+def _render_matrix(cells: Sequence[Cell], rows: Sequence[Row], url_for: Callable[[str], str]) -> str:
+    """Render a table with a mark for each run. The axis with the most values forms the rows, the others the columns.
+
+    If that would be too many columns, there is a row for each cell instead.
+    """
+    varied = _find_varied_axes(cells)
+    row_axes, column_axes = varied[:1], varied[1:]
+    columns = list(dict.fromkeys(_format_axes(cell, column_axes) for cell in cells))
+    if len(columns) > _MAX_COLUMNS:
+        row_axes, column_axes, columns = varied, [], [""]
+    runs: defaultdict[tuple[str, str], list[Row]] = defaultdict(list)
+    for row in rows:
+        runs[_format_axes(row.cell, row_axes), _format_axes(row.cell, column_axes)].append(row)
+    lines = [
+        [escape_html(name), *(_render_cell(runs[name, column], url_for) for column in columns)]
+        for name in dict.fromkeys(_format_axes(cell, row_axes) for cell in cells)
+    ]
+    return _LEGEND + render_table(("", *(column or "runs" for column in columns)), lines)
+
+
+def _find_varied_axes(cells: Sequence[Cell]) -> list[str]:
+    """Return the axes that have several values, the one with the most first."""
+    values = {
+        axis: {_format_axis_value(cell, axis) for cell in cells} for axis in OPTIONS if axis in Cell.__struct_fields__
+    }
+    return sorted((axis for axis in values if len(values[axis]) > 1), key=lambda axis: -len(values[axis]))
+
+
+def _format_axes(cell: Cell, axes: Sequence[str]) -> str:
+    """Return the values of a cell on these axes, such as `nemesis=kill nodes=5`."""
+    return " ".join(f"{axis}={_format_axis_value(cell, axis)}" for axis in axes)
+
+
+_LEGEND = (
+    '<p class="legend marks">'
+    + " ".join(f'<span><i class="run {outcome}"></i> {outcome}</span>' for outcome in reversed(OUTCOMES_BY_SEVERITY))
+    + "</p>"
+)
+
+
+def _format_axis_value(cell: Cell, axis: str) -> str:
+    value = getattr(cell, axis)
+    return "default" if value is None else format_value(value)
+
+
+def _render_cell(rows: Sequence[Row], url_for: Callable[[str], str]) -> str:
+    """Render one cell of the matrix: a mark for each run by seed, and the counts of outcomes other than valid.
+
+    In a large cell, valid runs get no mark.
+    """
+    counts = Counter(row.verdict for row in rows)
+    not_valid = ", ".join(
+        f"{counts[outcome]} {outcome}" for outcome in OUTCOMES_BY_SEVERITY if counts[outcome] and outcome != "valid"
+    )
+    shown = sorted(rows, key=lambda row: (row.seed or 0, row.run))
+    if len(shown) > _MAX_MARKS_PER_CELL:
+        shown = [row for row in shown if row.verdict is not Outcome.VALID][:_MAX_MARKS_PER_CELL]
+    summary = f"{not_valid} of {len(rows)}" if not_valid else f"all {len(rows)} valid"
+    return f'{_render_marks(shown, url_for)}<span class="note">{escape_html(summary)}</span>'
+
+
+def _render_marks(rows: Iterable[Row], url_for: Callable[[str], str]) -> str:
+    """Return a mark for each run, which links to its page."""
+    return f'<div class="runs">{"".join(_render_mark(row, url_for) for row in rows)}</div>'
+
+
+def _render_mark(row: Row, url_for: Callable[[str], str]) -> str:
+    """Render a run as an empty link that is styled by its verdict."""
+    name = escape_html(f"{row.verdict}: seed {row.seed}, {row.cell}")
+    url = escape_html(url_for(row.run))
+    return f'<a class="run {row.verdict.value}" href="{url}" title="{name}" aria-label="{name}"></a>'
+
+
+def _render_trend(campaigns: Sequence[CampaignCounts], current: str, url_for: Callable[[str], str]) -> str:
+    """Render one bar per campaign, newest on the right: invalid runs above the axis, runs without a verdict below."""
+    shown = list(reversed(campaigns[:_MAX_CAMPAIGNS]))
+    invalid = [campaign.counts.get(Outcome.INVALID, 0) for campaign in shown]
+    no_verdict = [
+        sum(campaign.counts.get(outcome, 0) for outcome in FINISHED_OUTCOMES if not outcome.conclusive)
+        for campaign in shown
+    ]
+    scale = (_HEIGHT - 30) / max(1, max(invalid) + max(no_verdict))
+    base = 15 + max(invalid) * scale
+    step = min(_MAX_COLUMN_WIDTH, _WIDTH / len(shown))
+    columns = [
+        _render_trend_column(
+            campaign,
+            index * step,
+            step,
+            base,
+            scale,
+            (invalid[index], no_verdict[index]),
+            campaign.name == current,
+            url_for,
+        )
+        for index, campaign in enumerate(shown)
+    ]
+    first, last = _format_start_time(shown[0]), _format_start_time(shown[-1])
+    return (
+        '<p class="legend">Invalid runs above the line, those without a verdict below it; a dot: neither. '
+        f"From {escape_html(first)} to {escape_html(last)}.</p>"
+        f'<svg class="trend" viewBox="0 0 {_WIDTH} {_HEIGHT}" role="group" aria-label="Verdicts by campaign">'
+        f'<path class="event" d="M0 {base:.1f}H{step * len(shown):.1f}"/>{"".join(columns)}</svg>'
+    )
+
+
+def _render_trend_column(
+    campaign: CampaignCounts,
+    x: float,
+    step: float,
+    base: float,
+    scale: float,
+    counts: tuple[int, int],
+    is_current: bool,
+    url_for: Callable[[str], str],
+) -> str:
+    """Render the bar of one campaign as SVG. `base` is the y coordinate of the axis, and `scale` the height per run.
+
+    `x` and `step` are its left edge and width. `counts` are the numbers of invalid runs and of runs without a verdict.
+    """
+    invalid, no_verdict = counts
+    width, middle = step * 0.7, x + step / 2
+    total = sum(campaign.counts.values())
+    name = escape_html(
+        f"{_format_start_time(campaign)}: {invalid} invalid, {no_verdict} without a verdict, of {total} runs"
+    )
+    parts = [f'<rect class="whole" x="{x:.1f}" y="0" width="{step:.1f}" height="{_HEIGHT}"/>']
+    for kind, count, top in (("invalid", invalid, base - invalid * scale), ("unknown", no_verdict, base)):
+        if count:
+            y = top - 4 if kind == "invalid" else top + count * scale + 12
+            parts.append(
+                f'<rect class="{kind}" x="{middle - width / 2:.1f}" y="{top:.1f}" width="{width:.1f}" '
+                f'height="{count * scale:.1f}"/><text x="{middle:.1f}" y="{y:.1f}">{count}</text>'
+            )
+    if not invalid and not no_verdict:
+        parts.append(f'<circle class="valid" cx="{middle:.1f}" cy="{base:.1f}" r="2.5"/>')
+    mark = ' class="current"' if is_current else ""
+    url = escape_html(url_for(campaign.name))
+    return f'<a href="{url}" aria-label="{name}"{mark}><title>{name}</title>{"".join(parts)}</a>'
+
+
+def _format_start_time(campaign: CampaignCounts) -> str:
+    return datetime.fromtimestamp(campaign.began).strftime("%Y-%m-%d %H:%M")

@@ -1,0 +1,139 @@
+"""Put the evidence of a fault into words, including what each node lost in a power failure.
+
+The evidence is untrusted: a value may have any JSON type, and the caller must escape the text.
+
+The evidence is untrusted, and the system under test chose the file names in it. Everything returned here is bounded,
+but it is plain text that the caller must escape.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.stored_runs.run import convert_or_none
+from splitbrain.harness.untrusted import Count
+
+_MAX_MEASUREMENT_LENGTH = 1000
+_PLAIN_FLOATS = (1e6, 1e15)
+"""The range of floats that are written without an exponent, although `g` would use one: an hour is 3600000 ms."""
+
+_MAX_NODES = 200
+_MAX_NAME_LENGTH = 160
+
+
+class _Corruption(Struct, frozen=True):
+    file: str
+    offset: Count
+
+
+class _ClockReads(Struct, frozen=True):
+    wall: Count
+    monotonic: Count
+
+
+def _describe_loss(record: object) -> str | None:
+    loss = convert_or_none(record, Loss)
+    return None if loss is None else loss.summarize()
+
+
+def _describe_corruption(record: object) -> str | None:
+    place = convert_or_none(record, _Corruption)
+    return None if place is None else f"{short(place.file)} at offset {place.offset:,}"
+
+
+def _describe_clock_reads(record: object) -> str | None:
+    reads = convert_or_none(record, _ClockReads)
+    return None if reads is None else f"{reads.wall:,} wall and {reads.monotonic:,} monotonic"
+
+
+_DESCRIBE_RECORD: Mapping[tuple[str, str], Callable[[object], str | None]] = {
+    ("disk", "lost"): _describe_loss,
+    ("disk", "corrupted"): _describe_corruption,
+    ("clock", "reads"): _describe_clock_reads,
+}
+"""By fault and measurement, the function that describes one node's record, or returns None if it is malformed."""
+
+
+def describe_evidence(fault: FaultRow) -> str:
+    """Return the fault's evidence, such as `writes n1 412; lost n1 8,192 bytes in 2 files`, or `none`."""
+    measurements = dict(fault.evidence or {})
+    for name, records in measurements.items():
+        describe = _DESCRIBE_RECORD.get((fault.fault, name))
+        if describe is not None and isinstance(records, dict):
+            measurements[name] = {node: describe(record) or _format_value(record) for node, record in records.items()}
+    return _format_value(measurements or "none")
+
+
+def _format_value(value: object) -> str:
+    """Return a JSON value without its punctuation: `packets_dropped n1 25, n2 31; heard 0`. Long parts are cut off."""
+    if isinstance(value, float):
+        low, high = _PLAIN_FLOATS
+        return f"{value:.0f}" if low <= abs(value) < high else f"{value:g}"
+    if not isinstance(value, dict):
+        return str(value)
+    nested = any(isinstance(inner, dict) for inner in value.values())
+    parts = (f"{key} {_format_value(inner)}" for key, inner in value.items() if inner != {})
+    return ("; " if nested else ", ").join(short(part, _MAX_MEASUREMENT_LENGTH) for part in parts)
+
+
+class LostItem(NamedTuple):
+    """A file or a directory operation, and what became of it."""
+
+    name: str
+    outcome: str
+
+
+class Loss(Struct, frozen=True):
+    """What one node had not synced.
+
+    `files` has the lost bytes by path, and `names` the directory operations that were undone. The `more_` fields count
+    those that are not listed.
+    """
+
+    bytes: Count
+    files: Mapping[str, Count] = {}
+    more_files: Count = 0
+    names: Sequence[str] = ()
+    more_names: Count = 0
+
+    def summarize(self) -> str:
+        """Return the totals, such as `8,192 bytes in 2 files and 1 directory operation`, or `nothing`."""
+        files, names = len(self.files) + self.more_files, len(self.names) + self.more_names
+        parts = [f"{_count(self.bytes, 'byte')} in {_count(files, 'file')}"] if self.bytes or files else []
+        parts += [_count(names, "directory operation")] if names else []
+        return " and ".join(parts) or "nothing"
+
+    def list_items(self, limit: int) -> list[LostItem]:
+        """Return at most `limit` files, greatest loss first, and as many directory operations. The rest are counted."""
+        files = sorted(self.files.items(), key=lambda file: -file[1])[:limit]
+        items = [LostItem(short(path, _MAX_NAME_LENGTH), f"{_count(size, 'byte')} lost") for path, size in files]
+        if more_files := len(self.files) - len(files) + self.more_files:
+            more_bytes = max(0, self.bytes - sum(size for _, size in files))
+            items.append(LostItem(f"({_count(more_files, 'more file')})", f"{_count(more_bytes, 'byte')} lost"))
+        names = self.names[:limit]
+        items += [LostItem(short(name, _MAX_NAME_LENGTH), "undone") for name in names]
+        if more_names := len(self.names) - len(names) + self.more_names:
+            items.append(LostItem(f"({_count(more_names, 'more directory operation')})", "undone"))
+        return items
+
+
+def read_losses(fault: FaultRow) -> dict[str, Loss]:
+    """Return the loss of each node whose record is well-formed; none if the fault is not a power failure."""
+    records = (fault.evidence or {}).get("lost")
+    if fault.fault != "disk" or not isinstance(records, Mapping):
+        return {}
+    return {
+        short(node, _MAX_NAME_LENGTH): loss
+        for node, record in islice(records.items(), _MAX_NODES)
+        if (loss := convert_or_none(record, Loss)) is not None
+    }
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"

@@ -1,0 +1,431 @@
+"""Collect the content of a report from the files of a run, or from any history file.
+
+A run's stored results are used as they are. A history is checked only if it has no results, or if they come from an
+earlier release and lack the counterexample.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from operator import attrgetter
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from splitbrain.checkers import formats
+from splitbrain.checkers.formats.files import resolve_history_path
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.operation import STATUSES, HistoryError
+from splitbrain.checkers.inference.check import ModelResult
+from splitbrain.checkers.models import claims_linearizability
+from splitbrain.checkers.models.replies.normalize import normalize_history
+from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.violation import Counterexample
+from splitbrain.harness.checks.logs import find_cited_line
+from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.escape import shell, short
+from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
+from splitbrain.harness.options import describe_system
+from splitbrain.harness.replay.command import replay_command
+from splitbrain.harness.replay.timeline import read_fault_rows, timeline, violation_s
+from splitbrain.harness.report.evidence import describe_evidence, read_losses
+from splitbrain.harness.report.html import Table
+from splitbrain.harness.report.page import shrunk_run
+from splitbrain.harness.report.page.charts import (
+    ClockErrorPeriod,
+    CounterexamplePeriod,
+    FaultPeriod,
+    NodeTimeline,
+    PageData,
+    Period,
+    Spans,
+    TimeScale,
+    compute_series,
+    encode_columns,
+    sample_indexes,
+)
+from splitbrain.harness.report.page.document import PageText, render_run_page
+from splitbrain.harness.report.page.failure import (
+    describe_liveness_failure,
+    describe_other_checks,
+    describe_period,
+    render_additional_violation,
+    render_counterexample,
+    render_failed_check,
+    render_liveness_failure,
+    render_timeline,
+    render_tolerated_exits,
+)
+from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
+from splitbrain.harness.report.page.recheck import (
+    CHECK_LIMIT_S,
+    Example,
+    check_with_guessed_model,
+    extract_counterexample,
+    find_counterexample,
+    list_failed_checks,
+)
+from splitbrain.harness.report.page.timelines import build_node_timeline, read_node_timeline
+from splitbrain.harness.report.text import meaning
+from splitbrain.harness.run.monitors import StatusSample, read_samples
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
+from splitbrain.harness.stored_runs.files import load_row
+from splitbrain.harness.stored_runs.run import (
+    SavedResults,
+    SavedTest,
+    read_events,
+    read_isolation_level,
+    read_results,
+    read_test,
+)
+from splitbrain.harness.untrusted import BadRecord, node_files
+
+_MAX_FAILED_OPERATIONS = 5
+_MIN_OPERATIONS_FOR_STATISTICS = 100
+_MAX_NODES = 200
+_MAX_VERSIONS_LENGTH = 1000
+_PRUNED_NOTE = "The history was not kept, so this shows the results alone. A plan keeps it with `keep.valid`."
+
+_MAX_LOST_FILES = 10
+_MAX_LOSS_ROWS = 300
+
+
+class Report(NamedTuple):
+    """The content of a report on one run or history, to be written as a page or drawn as an image."""
+
+    content: PageText
+    data: PageData
+
+    def render_html(self) -> str:
+        """Return the page as HTML."""
+        return render_run_page(self.content, self.data)
+
+
+def build_report(path: Path, signature: Signature | None = None) -> Report:
+    """Return the report on a run directory, or on a history in any format that `splitbrain check` reads.
+
+    The report on a run is about the violation with that `signature`, by default the first or the one that was
+    shrunk. Raises `HistoryError` if it cannot be read.
+    """
+    if (file := find_history_file(path)) is None:
+        return _build_run_report(path, signature)
+    loaded = formats.load(file)
+    return build_file_report(file, loaded.history, check_with_guessed_model(loaded, CHECK_LIMIT_S))
+
+
+def find_history_file(path: Path) -> Path | None:
+    """Return `path` if it is a file, or the history in another tool's directory (such as Jepsen's). None for a run."""
+    if not path.is_dir():
+        return path
+    if not any((path / name).exists() for name in (HISTORY, DEFINITION, RESULTS, SUMMARY)):
+        with suppress(HistoryError):
+            return Path(resolve_history_path(path))
+    return None
+
+
+def _build_run_report(directory: Path, signature: Signature | None) -> Report:
+    """Return the report on a run directory, also if the run is unfinished or pruned.
+
+    The history is checked here if the run has no results, or if they lack the counterexample.
+    """
+    results, test = read_results(directory) or _load_results_from_row(directory), read_test(directory)
+    shrunk = shrunk_run.read_summary(directory)
+    signature = signature or (shrunk.signature if shrunk else None)
+    results = results and results.with_failure_first(signature)
+    is_pruned = results is not None and not (directory / HISTORY).exists()
+    history = (
+        History.of_events([], HISTORY) if is_pruned else formats.read(directory, truncated_tail="drop", keyed="no")
+    )
+    scale = TimeScale.from_history(history)
+    rows = read_fault_rows(directory, results) if results else fault_rows(read_events(directory / HISTORY) or ())
+    faults = list(map(_build_fault_period, rows))
+    isolation = read_isolation_level(directory)
+    example = find_counterexample(history, results, test, isolation)
+    spans = Spans(history, scale)
+    origin, samples = results.origin if results else None, _read_samples_by_node(directory)
+    nodes = _read_node_timelines(directory, origin, samples, faults)
+    data = _build_page_data(history, spans, scale, faults, example, test, nodes)
+    fatal_line = find_cited_line(directory, results) if results else None
+    periods = {"linearizable": data.window, "log-patterns": fatal_line and find_line_period(fatal_line, samples)}
+    violation = _find_violation_period(results, periods)
+    logs = read_log_excerpts(directory, origin, samples, violation or data.window)
+    is_about_order = claims_linearizability(test.workload, test.consistency)
+    content = PageText(
+        title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
+        verdict=results.verdict if results else "incomplete",
+        heading=meaning(results.verdict, list_failed_checks(results), isolation, is_about_order)
+        if results
+        else "no results yet",
+        sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
+        notes=[
+            _describe_test(results.operations if results and is_pruned else spans.counts(), test),
+            *(_describe_simulation(results) if results else []),
+            *([_PRUNED_NOTE] if is_pruned else []),
+            *_collect_notes(history, data),
+        ],
+        commands=_suggest_commands(directory, results, test),
+        evidence=_render_evidence(results, example, history, data, violation),
+        timeline=render_timeline(timeline(directory, signature)),
+        tables=_build_tables(results, faults),
+        logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
+        original=shrunk_run.render_original(directory, shrunk) if shrunk else "",
+        diagram=shrunk_run.render_stored_diagram(directory),
+        has_statistics=shrunk is None or len(history) >= _MIN_OPERATIONS_FOR_STATISTICS,
+    )
+    return Report(content, data)
+
+
+def _load_results_from_row(directory: Path) -> SavedResults | None:
+    """Return the results of a run of which only the row was kept."""
+    try:
+        row = load_row(directory)
+    except BadRecord:
+        return None
+    return SavedResults(
+        verdict=row.verdict.verdict,
+        reason=row.reason,
+        operations=row.operations,
+        leader_changes=row.leader_changes,
+        seed=row.seed,
+        version=row.version,
+        command=row.command,
+    )
+
+
+def build_file_report(path: Path, history: History, outcome: ModelResult, arguments: Sequence[str] = ()) -> Report:
+    """Return the report on a history file that was checked with these options.
+
+    With a violation in a queue, drains are shown as separate dequeues.
+    """
+    result = outcome.result
+    if result.violation is not None and "dequeue" in result.violation.judge.operations:
+        history = normalize_history(history, result.violation.judge)
+    level = result.isolation.level if result.isolation and "--isolation" in arguments else None
+    scale = TimeScale.from_history(history)
+    example = extract_counterexample(result)
+    data = _build_page_data(history, Spans(history, scale), scale, [], example, None, [])
+    content = PageText(
+        title=f"{path.name}: {result.verdict}",
+        verdict=result.verdict,
+        heading=meaning(result.verdict, (), level, claims_linearizability(outcome.name, outcome.consistency)),
+        sentence=result.reason,
+        notes=_collect_notes(history, data),
+        commands=[("check again", " ".join(["splitbrain check", *map(shell, [str(path), *arguments])]))],
+        evidence=render_counterexample(example, []) if example else "",
+        tables=[],
+        logs=[],
+    )
+    return Report(content, data)
+
+
+def _build_page_data(
+    history: History,
+    spans: Spans,
+    scale: TimeScale,
+    faults: Sequence[FaultPeriod],
+    example: Example | None,
+    test: SavedTest | None,
+    nodes: Sequence[NodeTimeline],
+) -> PageData:
+    """Return the data of the charts. A long history is sampled, but rates and quantiles cover all of it."""
+    example_indexes = _find_indexes(history, [op.call_rank for op in example.window]) if example else []
+    marked = (
+        _find_indexes(history, [example.blocked.call_rank])
+        if isinstance(example, Counterexample)
+        else example_indexes[-1:]
+    )
+    shown = sample_indexes(len(history), marked[0] if marked else None, example_indexes)
+    begin_ms, end_ms = spans.begin_ms[0] if spans else 0.0, spans.last_ms
+    quantiles, rates = compute_series(spans, begin_ms, end_ms)
+    return PageData(
+        begin_ms=begin_ms,
+        end_ms=end_ms,
+        unit="ms" if scale.is_timed else "events",
+        workers=test.concurrency if test else None,
+        operations=encode_columns(list(history.at(shown)), scale),
+        quantiles=quantiles,
+        rates=rates,
+        faults=faults,
+        nodes=nodes,
+        window=_build_counterexample_period(history, example_indexes, shown, scale) if example_indexes else None,
+    )
+
+
+def _find_indexes(history: History, ranks: Sequence[int]) -> list[int]:
+    """Return the sorted indexes of the operations with these call ranks. Takes O(log n) per rank."""
+    operations = history.operations
+    indexes = sorted(bisect_left(operations, rank, key=attrgetter("call_rank")) for rank in ranks)
+    return [index for index in indexes if index < len(operations)]  # results may be those of another history
+
+
+def _build_counterexample_period(
+    history: History, indexes: Sequence[int], shown: Sequence[int], scale: TimeScale
+) -> CounterexamplePeriod:
+    """Return the period that the operations at `indexes` span, with their positions in `shown`."""
+    operations = history.at(indexes)
+    ends = [scale.return_ms(op) or scale.call_ms(op) for op in operations]
+    return CounterexamplePeriod(
+        min(map(scale.call_ms, operations)), max(ends), [bisect_left(shown, index) for index in indexes]
+    )
+
+
+def _build_fault_period(row: FaultRow) -> FaultPeriod:
+    end_ms = None if row.end is None else 1000 * row.end
+    evidence = "; ".join(filter(None, [describe_evidence(row), row.trouble, row.lost]))
+    return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, evidence)
+
+
+def _find_violation_period(results: SavedResults | None, known: Mapping[str, Period | None]) -> Period | None:
+    """Return when the first failed check failed, if it has a time. `known` has the periods of some checks by name."""
+    if results is None:
+        return known["linearizable"]
+    name = next(iter(list_failed_checks(results)), "")
+    time_s = violation_s(results, name)
+    return known.get(name) or (None if time_s is None else Period(1000 * time_s, 1000 * time_s))
+
+
+def _read_samples_by_node(directory: Path) -> dict[str, list[StatusSample]]:
+    """Return the samples of each node's status; none for a simulated run, or for one of an earlier release."""
+    samples: dict[str, list[StatusSample]] = {}
+    for sample in read_samples(directory):
+        if sample.node in samples or len(samples) < _MAX_NODES:
+            samples.setdefault(sample.node, []).append(sample)
+    return samples
+
+
+def _read_node_timelines(
+    directory: Path, origin: Origin | None, samples: Mapping[str, Sequence[StatusSample]], faults: Sequence[FaultPeriod]
+) -> list[NodeTimeline]:
+    """Return each node's timeline: from its trace if that can be related to the run's clock, or else from samples."""
+    timelines = {name: build_node_timeline(name, samples[name], _find_clock_errors(name, faults)) for name in samples}
+    for path in node_files(directory, "trace.jsonl"):
+        name = path.parent.name
+        if traced := read_node_timeline(name, path, origin, _find_clock_errors(name, faults)):
+            timelines[name] = traced
+    return [timelines[name] for name in sorted(timelines)]
+
+
+def _find_clock_errors(name: str, faults: Sequence[FaultPeriod]) -> list[ClockErrorPeriod]:
+    """Return the periods in which a node's clock was offset.
+
+    The offsets are parsed from the stored target of each clock fault, which has the form `n1 -19.529 s; n2 ...`.
+    """
+    changes = [(fault, part.partition(" ")) for fault in faults for part in fault.target.split("; ")]
+    return [
+        ClockErrorPeriod(fault.begin_ms, fault.end_ms, change)
+        for fault, (target, _, change) in changes
+        if fault.request.partition(":")[0] == "clock" and target == name
+    ]
+
+
+def _collect_notes(history: History, data: PageData) -> list[str]:
+    """Return notes about the history, and about data that the page omits."""
+    notes = [history.note] if history.note else []
+    if len(data.operations.call_us) < len(history):
+        shown = f"{len(data.operations.call_us):,} of {len(history):,}"
+        notes.append(f"The charts show {shown} operations; rates, quantiles and the verdict include all of them.")
+    if data.workers and not data.nodes:
+        notes.append("There is no chart of the nodes, since the run has no record of their status.")
+    return notes
+
+
+def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
+    """Return the test in one line: `Tested: the built-in Raft, workload set, 5 sim nodes, seed 7; 9 operations`."""
+    system = describe_system(test.system, test.mutant) if test.system else "unknown system"
+    by_status = {status: counts.get(status, 0) for status in STATUSES}
+    outcomes = ", ".join(f"{count:,} {status}" for status, count in by_status.items() if count)
+    cluster = f"{test.node_count} {test.environment} nodes, seed {test.seed}"
+    description = f"{system}, workload {test.workload or 'unknown'}, {cluster}"
+    return f"Tested: {description}; {sum(by_status.values()):,} operations: {outcomes or 'none'}"
+
+
+def _describe_simulation(results: SavedResults) -> list[str]:
+    """Return notes on what a simulated program ran with, and on whether its failure repeats; none for other runs."""
+    versions = short(", ".join(f"{name} {version}" for name, version in results.versions.items()), _MAX_VERSIONS_LENGTH)
+    notes = [f"Simulated with {versions}. With other versions, the seed may give another run."] if versions else []
+    if results.is_repeatable:
+        notes.append("Repeatable: a second run of this seed had the same digest.")
+    elif results.is_repeatable is not None:
+        notes.append("Unrepeatable: a second run of this seed had another digest, so a replay may not fail.")
+    return notes
+
+
+def _suggest_commands(directory: Path, results: SavedResults | None, test: SavedTest) -> list[tuple[str, str]]:
+    """Return the (purpose, command) pairs that apply to the run: replay, run again and check again."""
+    commands = [("check again", f"splitbrain check {shell(str(directory))}")]
+    if results and results.command and not (test.operations and results.verdict is Verdict.INVALID):
+        commands.insert(0, ("run again", results.command))
+    if (directory / "artefact.json").exists():
+        commands.insert(0, ("replay", replay_command(str(directory), test)))
+    return commands
+
+
+def _render_evidence(
+    results: SavedResults | None, example: Example | None, history: History, data: PageData, violation: Period | None
+) -> str:
+    """Render the sections that explain the verdict: the first check with that verdict, then all other failures.
+
+    `violation` is the time of that check's failure. The counterexample, if there is one, stands for `linearizable`.
+    """
+    sections = []
+    if example is not None and data.window is not None:
+        context = describe_period(data.window, data.faults, data.nodes)
+        sections.append(render_counterexample(example, [*context, *describe_other_checks(results)]))
+    if results is None:
+        return "".join(sections)
+    drawn = results.checks.get("linearizable") if sections else None
+    deciding = next((name for name, check in results.checks.items() if check.verdict is results.verdict), None)
+    if deciding is not None and results.verdict is not Verdict.VALID and results.checks[deciding] is not drawn:
+        sections.insert(0, _render_check(deciding, results, history, data, violation))
+    further = [failure for failure in results.further_failures if failure is not drawn]
+    sections += [render_additional_violation(failure.reason, failure.detail) for failure in further]
+    if (exits := results.checks.get("exits")) and exits.verdict is Verdict.VALID and exits.detail:
+        sections.append(render_tolerated_exits(exits.reason, exits.detail))
+    return "".join(sections)
+
+
+def _render_check(name: str, results: SavedResults, history: History, data: PageData, violation: Period | None) -> str:
+    """Render the section of a check that is not valid, and that has no counterexample."""
+    if name == "recovery":
+        failed = [op for op in history.operations[-1000:] if op.status != "ok"][-_MAX_FAILED_OPERATIONS:]
+        scale = TimeScale.from_history(history)
+        context = describe_liveness_failure(history.operations, scale, data.faults, data.nodes)
+        return render_liveness_failure(context, failed)
+    check = results.checks[name]
+    context = describe_period(violation, data.faults, data.nodes) if violation else []
+    return render_failed_check(name, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
+
+
+def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
+    """Return the tables of checks, faults and lost files; none for a run without results."""
+    if results is None:
+        return []
+    checks = [(name, check.verdict, check.reason) for name, check in results.checks.items()]
+    rows = [
+        (_format_seconds(fault.begin_ms), _format_seconds(fault.end_ms), fault.request, fault.target, fault.evidence)
+        for fault in faults
+    ]
+    return [
+        Table("Checks", ("check", "verdict", "reason"), checks),
+        Table("Faults", ("from", "to", "fault", "target", "evidence"), rows),
+        _build_loss_table(results.fault_rows),
+    ]
+
+
+def _build_loss_table(faults: Sequence[FaultRow]) -> Table:
+    """Return the table of what power failures lost, by node and file. The power fails when its fault ends."""
+    rows = [
+        ("" if fault.end is None else _format_seconds(1000 * fault.end), node, *item)
+        for fault in faults
+        for node, loss in read_losses(fault).items()
+        for item in loss.list_items(_MAX_LOST_FILES)
+    ]
+    if len(rows) > _MAX_LOSS_ROWS:
+        rows[_MAX_LOSS_ROWS:] = [("", "", f"({len(rows) - _MAX_LOSS_ROWS:,} more rows, from {RESULTS})", "")]
+    return Table("Lost in power failures", ("fault ended", "node", "file or directory operation", "outcome"), rows)
+
+
+def _format_seconds(ms: float | None) -> str:
+    return "" if ms is None else f"{ms / 1000:.1f} s"

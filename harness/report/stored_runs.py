@@ -1,0 +1,139 @@
+"""Render stored runs for a terminal: the table of `splitbrain runs`, and the details of `splitbrain show`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+
+from splitbrain.checkers.models import claims_linearizability
+from splitbrain.harness.escape import terminal
+from splitbrain.harness.nemesis.impact import Effect, FaultRow
+from splitbrain.harness.report.evidence import describe_evidence, read_losses
+from splitbrain.harness.report.text import check_lines, render_error_lines
+from splitbrain.harness.store import HISTORY
+from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.stored_runs.run import SavedResults, read_test
+
+_MAX_FAULTS_SHOWN = 6
+_MAX_DETAILS_SHOWN = 5
+_MAX_LOST_FILES_SHOWN = 4
+_KEEPS_LABELS = {"all": "all files", "results": "results only", "row": "row only"}
+
+COLUMNS = ("began", "verdict", "seconds", "cell", "seed", "version", "run", "signature or reason")
+
+
+def render_run_details(store: Path, row: Row, results: SavedResults | None) -> list[str]:
+    """Render the details of one run: its verdict and reason, faults, statistics, and the command to repeat it.
+
+    The checks, the most frequent errors in its history, and the start of each check's details are included.
+    """
+    lines = [
+        f"run            {store / row.run}",
+        f"tested         {row.cell.tested}",
+        f"cell           {row.cell}, seed {row.seed}",
+        f"began          {_format_timestamp(row.began)}, took {row.seconds:.1f} s, version {row.version or 'unknown'}",
+        *([f"campaign       {row.campaign}"] if row.campaign else []),
+        f"verdict        {row.verdict}: {row.reason}",
+        *(f"signature      {signature}" for signature in row.failures if signature),
+        *_render_checks(store / row.run, row, results),
+        *_render_faults(row, results),
+        *_render_statistics(row),
+        *render_error_lines(store / row.run / HISTORY),
+        f"kept           {_KEEPS_LABELS.get(row.keeps, row.keeps)}",
+        *([f"to run again   {row.command}"] if row.command else []),
+    ]
+    details = [check.detail.splitlines()[:20] for check in results.checks.values() if check.detail] if results else []
+    return list(map(terminal, [*lines, *(line for detail in details[:_MAX_DETAILS_SHOWN] for line in detail)]))
+
+
+def _render_checks(directory: Path, row: Row, results: SavedResults | None) -> list[str]:
+    if results is None:
+        return []
+    is_about_order = claims_linearizability(row.cell.workload or "", read_test(directory).consistency)
+    return check_lines(results.checks, results.reason, is_about_order)
+
+
+def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
+    """Return the counts of faults, leader cuts and elections, and the details of the first few faults."""
+    counts = ", ".join(f"{count} {kind}" for kind, count in row.faults.items()) or "none"
+    cuts = f"leaders cut off with a minority: {row.minority_leader_cuts}, with a majority: {row.majority_leader_cuts}"
+    changes = "unknown" if row.leader_changes is None else str(row.leader_changes)
+    lines = [f"faults         {counts}; {cuts}", f"elections won  {changes}"]
+    faults = results.fault_rows if results is not None else []
+    lines += [line for fault in faults[:_MAX_FAULTS_SHOWN] for line in _render_fault(fault)]
+    if len(faults) > _MAX_FAULTS_SHOWN:
+        lines.append(f"    and {len(faults) - _MAX_FAULTS_SHOWN} more")
+    return lines
+
+
+def _render_fault(fault: FaultRow) -> list[str]:
+    """Return the lines for one fault: what it was, its evidence, any lost files, and its effect on the cluster."""
+    end = "" if fault.end is None else f"{fault.end:.1f}"
+    evidence = f"{'evidence' if fault.proved else 'NOT PROVEN'}: {describe_evidence(fault)}"
+    return [
+        f"    {fault.begin:>6.1f} .. {end:>6} s  {fault.asked or fault.fault}: {fault.resolved}",
+        f"{'':23}{evidence}",
+        *(
+            f"{'':25}{node}  {item.name}: {item.outcome}"
+            for node, loss in read_losses(fault).items()
+            for item in loss.list_items(_MAX_LOST_FILES_SHOWN)
+        ),
+        f"{'':23}effect: {_format_effect(fault.effect)}{'; not counted: nothing was answered' * fault.unanswered}",
+    ]
+
+
+def _format_effect(effect: Effect) -> str:
+    """Return the leaders and terms before and after, and how the operations in between ended."""
+    leaders = dict.fromkeys(", ".join(names) or "none" for names in effect.leaders)
+    terms = dict.fromkeys(map(str, effect.terms))
+    counts = ", ".join(f"{count} {kind}" for kind, count in effect.counts.items())
+    return f"leader {' -> '.join(leaders)}, term {' -> '.join(terms)}; {counts}"
+
+
+def _render_statistics(row: Row) -> Sequence[str]:
+    """Return the operation counts and, if they were measured, the rate, latency, availability and recovery time."""
+    counts = ", ".join(f"{count} {kind}" for kind, count in row.operations.items())
+    statistics = row.statistics
+    if statistics is None:
+        return [f"operations     {counts}"]
+    times = {"p50": statistics.p50_ms, "p95": statistics.p95_ms, "p99": statistics.p99_ms, "max": statistics.max_ms}
+    latency = ", ".join(f"{name} {value:.1f} ms" for name, value in times.items() if value is not None)
+    rate = "" if statistics.rate is None else f"; {statistics.rate:.1f}/s"
+    available = "unknown" if statistics.availability is None else f"{100 * statistics.availability:.2f} %"
+    recovery = "unknown" if statistics.recovery_s is None else f"{statistics.recovery_s:.3f} s"
+    return [
+        f"operations     {counts}{rate}",
+        f"latency        {latency or 'unknown'}",
+        f"availability   {available}; recovery {recovery}",
+    ]
+
+
+def format_table_row(row: Row) -> tuple[str, ...]:
+    """Return the cells of the row for `COLUMNS`."""
+    verdict = row.ended if row.verdict is Outcome.CRASH else row.verdict.value
+    explanation = "" if row.verdict is Outcome.VALID else str(row.signature or row.reason)
+    texts = (
+        *(
+            _format_timestamp(row.began),
+            verdict,
+            f"{row.seconds:.1f}",
+            str(row.cell),
+            "" if row.seed is None else str(row.seed),
+        ),
+        *(row.version, row.run, explanation),
+    )
+    return tuple(map(terminal, texts))
+
+
+def format_counts(counts: Mapping[str, int], shown: int) -> str:
+    """Return the number of runs by verdict, and how many of them are shown."""
+    total = sum(counts.values())
+    kinds = ", ".join(f"{count} {verdict}" for verdict, count in counts.items()) or "none"
+    hidden = f"; showing the newest {shown}, see --limit" if shown < total else ""
+    return f"{total} runs: {kinds}{hidden}"
+
+
+def _format_timestamp(began: float) -> str:
+    """Return the local date and time."""
+    return datetime.fromtimestamp(began).strftime("%Y-%m-%d %H:%M:%S")

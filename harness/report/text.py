@@ -1,0 +1,236 @@
+"""Format the results of a run as plain text: in full for `report.txt`, and as one screen for the terminal."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+
+from splitbrain.checkers.formats.files import open_binary
+from splitbrain.checkers.history import Event
+from splitbrain.checkers.models import claims_linearizability
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness import escape
+from splitbrain.harness.checks.coverage import error_shares
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.nemesis.scenario import list_single_roles
+from splitbrain.harness.replay.command import list_confirmations, replay_command, user_code_flags
+from splitbrain.harness.run.rounds import Round, measure_rounds
+from splitbrain.harness.signature import Signature
+from splitbrain.harness.store import HISTORY, PAGE
+from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.test import Test
+from splitbrain.harness.untrusted import BadRecord, require_file
+
+
+class CheckLine(Protocol):
+    """The fields of a check that are printed. Results of every version have them."""
+
+    @property
+    def verdict(self) -> Verdict: ...
+    @property
+    def reason(self) -> str: ...
+
+
+_MEANING = {
+    Verdict.VALID: "these answers could have come from one correct copy",
+    Verdict.INVALID: "no single correct copy could have given these answers",
+    Verdict.UNKNOWN: "nothing is proven",
+}
+_PROPERTY_MEANING = _MEANING | {
+    Verdict.VALID: "these answers have the properties that were checked",
+    Verdict.INVALID: "these answers violate a property that was promised",
+}
+
+_FAILURE_MEANING = {
+    "exits": "a node crashed",
+    "recovery": "the cluster did not recover",
+    "log-patterns": "a node logged a fatal error",
+}
+
+SCREEN_LINES = 40
+"""The length to which `render_screen` shortens a failing run."""
+
+_MIN_TIMELINE_LINES = 6
+_MIN_DETAIL_LINES = 8
+_DETAIL_HEAD_LINES = 2
+_MAX_FURTHER_FAILURES = 3
+_TIMELINE_TITLE = "timeline, * marks the evidence"
+
+
+def render(test: Test, results: Results, run: Path) -> str:
+    """Return the full report: the timeline, the details of all checks, the summary, and last the verdict."""
+    timeline = timeline_lines(run) if results.verdict == Verdict.INVALID else []
+    details = [line for check in results.checks.values() if check.detail for line in check.detail.split("\n")]
+    # The detail of the invariants already lists all that are violated.
+    further = [other.reason for name, check in results.checks.items() if name != "invariants" for other in check.others]
+    return _join_lines([*timeline, *details, *_render_summary(test, results, run, further)], results)
+
+
+def render_screen(test: Test, results: Results, run: Path) -> str:
+    """Return the report of an invalid run, shortened to about `SCREEN_LINES` and without raw trace records.
+
+    The report page has the complete timeline and the evidence of every violation.
+    """
+    further = [other.reason for check in results.checks.values() for other in check.others]
+    if len(further) > _MAX_FURTHER_FAILURES:
+        shown = _MAX_FURTHER_FAILURES - 1
+        further[shown:] = [f"{len(further) - shown} more violations; see the report page"]
+    summary = _render_summary(test, results, run, further)
+    details = [
+        line
+        for name, check in results.checks.items()
+        if check.detail and name != "invariants"
+        for line in check.detail.split("\n")
+    ]
+    free_lines = SCREEN_LINES - len(summary) - 1
+    details = _omit_middle(details, max(free_lines - _MIN_TIMELINE_LINES, _MIN_DETAIL_LINES))
+    timeline = _render_short_timeline(run, max(free_lines - len(details), _MIN_TIMELINE_LINES))
+    return _join_lines([*timeline, *details, *summary], results)
+
+
+def timeline_lines(run: Path, signature: Signature | None = None) -> list[str]:
+    """Return the timeline of a failed run under a title, or nothing if the run did not fail."""
+    from splitbrain.harness.replay.timeline import timeline  # imported late, since valid runs do not need it
+
+    entries = timeline(run, signature)
+    return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
+
+
+def _render_short_timeline(run: Path, max_lines: int) -> list[str]:
+    """Return the timeline in at most `max_lines`, title included.
+
+    Operations are dropped first, since the counterexample lists them too, and then the earliest entries.
+    """
+    from splitbrain.harness.replay.timeline import shorten, timeline
+
+    entries = timeline(run)
+    if len(entries) < max_lines:
+        return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
+    shown = shorten(entries, max_lines - 1)
+    return [f"{_TIMELINE_TITLE} (shortened; see the report page)", *map(str, shown)]
+
+
+def _omit_middle(lines: list[str], max_lines: int) -> list[str]:
+    """Shorten the lines to `max_lines`. Most of those kept are from the end, where a counterexample fails."""
+    if len(lines) <= max_lines:
+        return lines
+    tail = max_lines - _DETAIL_HEAD_LINES - 1
+    notice = f"    ... {len(lines) - max_lines + 1} more lines; see the report page"
+    return [*lines[:_DETAIL_HEAD_LINES], notice, *lines[-tail:]]
+
+
+def _join_lines(lines: Sequence[str], results: Results) -> str:
+    """Escape the lines for a terminal, and join them with the verdict as the last line."""
+    return "\n".join([*map(escape.terminal, lines), verdict_line(results)])
+
+
+def _render_summary(test: Test, results: Results, run: Path, further_failures: Sequence[str]) -> list[str]:
+    """Return the counts, the verdict of each check, the commands that reproduce the run, and where its files are.
+
+    Further failures and the most frequent client errors, read from the history, are listed too.
+    """
+    lines = [
+        *_render_counts(results),
+        *check_lines(results.checks, results.reason, claims_linearizability(test.workload, test.consistency or None)),
+        *(f"also found     {reason}" for reason in further_failures),
+        f"run directory  {run}",
+        f"to run again   {results.command}",
+    ]
+    if results.verdict == Verdict.INVALID:
+        lines.append(f"to replay      {replay_command(str(run), test)}")
+        uses_simulator = test.environment == "sim" or can_simulate(test.system)
+        if test.operations is None and (uses_simulator or (test.hosts is None and not test.scenario)):
+            flags = user_code_flags(test.system, test.workload) if uses_simulator else list_confirmations(test)
+            lines.append(f"to shrink      {' '.join(['splitbrain shrink', escape.shell(str(run)), *flags])}")
+    lines += render_error_lines(run / HISTORY)
+    if results.verdict != Verdict.VALID:
+        lines += [f"report page    {run / PAGE}", "               open this file in a browser to see all the evidence"]
+    lines.append(f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes")
+    return lines
+
+
+def verdict_line(results: Results) -> str:
+    """Return the verdict and its reason in one line."""
+    return escape.terminal(f"{results.verdict}: {results.reason}")
+
+
+def meaning(
+    verdict: Verdict, failed_checks: Collection[str], isolation: str | None = None, is_about_order: bool = True
+) -> str:
+    """Return what a verdict says about the system, given the names of the checks that failed, in order.
+
+    `is_about_order` is false if the history was checked for something weaker than linearizability.
+    """
+    if next(iter(failed_checks), None) == "exits":
+        return _FAILURE_MEANING["exits"]
+    if not failed_checks or "linearizable" in failed_checks:
+        if isolation is not None and verdict is not Verdict.UNKNOWN:
+            return f"these transactions {'satisfy' if verdict is Verdict.VALID else 'violate'} {isolation}"
+        return (_MEANING if is_about_order else _PROPERTY_MEANING)[verdict]
+    if "invariants" in failed_checks:
+        return "the nodes violated Raft's guarantees"
+    return next((text for name, text in _FAILURE_MEANING.items() if name in failed_checks), "a custom check failed")
+
+
+def check_lines(checks: Mapping[str, CheckLine], reason: str, is_about_order: bool) -> list[str]:
+    """Return a line for each check. The `reason` of the whole verdict is not repeated.
+
+    The check of the history is stored as `linearizable`, but is not called that unless it `is_about_order`.
+    """
+    labels = {} if is_about_order else {"linearizable": "history"}
+    return [
+        f"{labels.get(name, name):<14} {check.verdict}" + (f": {check.reason}" if check.reason != reason else "")
+        for name, check in checks.items()
+    ]
+
+
+def _render_rounds(rounds: Sequence[Round]) -> list[str]:
+    """Return how many rounds of a scenario ran, the roles in the last one, and how many were incomplete."""
+    if not rounds:
+        return []
+    nodes, problems = rounds[-1].nodes, [played.problem for played in rounds if played.problem]
+    roles = ", ".join(f"{role} {node}" for role, node in zip(list_single_roles(len(nodes)), nodes, strict=False))
+    lines = [f"rounds         {len(rounds)} in {measure_rounds(rounds):.1f} s" + (roles and f"; in the last: {roles}")]
+    return lines + ([f"incomplete     {len(problems)} of the rounds; {problems[-1]}"] if problems else [])
+
+
+def _render_counts(results: Results) -> list[str]:
+    """Return the numbers of operations, faults and elections, and the faults that were skipped."""
+    operations = results.operations
+    counts = Counter(row.fault for row in results.faults)
+    faults = ", ".join(f"{count} {name}" for name, count in counts.items()) or "none"
+    skipped: dict[tuple[str, str], list[str]] = {}  # the kinds of one fault share a line if they share the reason
+    for name, reason in results.skipped.items():
+        skipped.setdefault((name.partition(":")[0], reason), []).append(name)
+    return [
+        "operations     {total}: {ok} ok, {fail} fail, {info} info".format(**operations),
+        f"faults         {faults}",
+        *_render_rounds(results.rounds or ()),
+        *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
+        *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
+    ]
+
+
+def render_error_lines(history: Path) -> list[str]:
+    """Return the most frequent errors, each with its share of all operations; none if there is no history."""
+    try:
+        require_file(history)
+        with open_binary(history) as lines:
+            operations = sum(b'"type":"invoke"' in line for line in lines)
+        with open_binary(history) as lines:
+            shares = error_shares(_decode_error_events(lines), operations)
+    except (OSError, ValueError, BadRecord):
+        return []
+    return [f"errors         {entry.count} x {entry.error} ({entry.share:.1%} of operations)" for entry in shares]
+
+
+def _decode_error_events(lines: Iterable[bytes]) -> Iterator[Event]:
+    for line in lines:
+        if b'"error":' in line:  # most lines have no error and need not be decoded
+            with suppress(msgspec.DecodeError):  # the last line of a run that was killed
+                yield msgspec.json.decode(line, type=Event)

@@ -1,0 +1,100 @@
+"""Build the system and the environment that a test defines, and run the test on them."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from pathlib import Path
+
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.environments import ENVIRONMENTS
+from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.generator.explicit import ScheduledOperation
+from splitbrain.harness.options import RANDOM_TUNING
+from splitbrain.harness.run.environment import create_environment
+from splitbrain.harness.run.runner import run
+from splitbrain.harness.store import RunDirectory, Say
+from splitbrain.harness.swarm import describe_profile
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.checks import find_ignored_checks
+from splitbrain.harness.systems.timeouts import read_timeouts
+from splitbrain.harness.test import Test
+from splitbrain.harness.workloads import WORKLOADS
+
+
+def run_test(
+    test: Test,
+    directory: RunDirectory,
+    say: Say = lambda notice: None,
+    watch: Callable[[Environment], AbstractContextManager[None]] = lambda environment: nullcontext(),
+    issued: list[ScheduledOperation] | None = None,
+    repeats_failure: bool = True,
+) -> Results:
+    """Run the test in this process and return its results. The context manager from `watch` encloses the run.
+
+    Raises `UsageError` if the system cannot run in the test's environment. For `local`, this process must be in a
+    private namespace. The operations of the main phase are appended to `issued`. For real nodes, this disables proxies
+    in `os.environ`. With `repeats_failure`, a simulated program that fails is run again to compare the digests.
+    """
+    if not ENVIRONMENTS[test.environment].is_simulated:
+        ignore_proxies()
+    # libfaketime does not affect the monotonic clock, so nodes must use the real-time clock to see clock faults.
+    clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
+    tuning = test.settings()
+    if test.swarm:
+        say(describe_profile(test.swarm, test.nemesis))
+    if test.tuning == RANDOM_TUNING or test.tuning != test.as_requested.tuning:
+        say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
+    system = test.new_system(clock_base)
+    test = settle_timeouts(test, system)
+    for name in find_ignored_checks(system):
+        say(f"{system.name}.checks: {name} will not run, because it does not subclass splitbrain.Check")
+    _warn_about_workload(test, say)
+    environment = create_environment(test, system, directory.path, say)
+    may_leak = environment.is_simulated and environment.has_processes
+    run_again = partial(_run_again, test, say) if may_leak and repeats_failure else None
+    with watch(environment):
+        return run(test, environment, system, directory, issued, run_again)
+
+
+def _run_again(test: Test, say: Say) -> Results:
+    say("the run failed; simulating it again to check that it repeats")
+    with tempfile.TemporaryDirectory(prefix="splitbrain-") as scratch:
+        return run_test(test, RunDirectory(Path(scratch), Path(scratch)), repeats_failure=False)
+
+
+def _warn_about_workload(test: Test, say: Say) -> None:
+    """Say what the test cannot do, because its workload does not declare that this is safe."""
+    workload = WORKLOADS.find(test.workload)
+    if test.fail_fast and not workload.is_prefix_closed:
+        say(f"--fail-fast can see only crashes, because the workload {workload.name} does not set `is_prefix_closed`")
+    if test.scenario and not workload.is_repeatable:
+        say(f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`: running one")
+
+
+def settle_timeouts(test: Test, system: System) -> Test:
+    """Give the test and the new system the same timeouts, and return the test. Raises `UsageError`.
+
+    The test's values apply, except those that no option overrides and that the instance sets differently from its
+    class, in `__init__` or with a property.
+    """
+    of_class, of_instance = read_timeouts(type(system))._asdict(), read_timeouts(system)._asdict()
+    own = {name: value for name, value in of_instance.items() if value != of_class[name]}
+    timeouts = test.timeouts._replace(**own | test.timeout_options)
+    for name, value in timeouts._asdict().items():
+        if value != of_instance[name]:
+            try:
+                setattr(system, f"{name}_s", value)
+            except AttributeError:
+                problem = f"{name}_s is a read-only property, so it cannot be set to {value:g}"
+                raise UsageError(f"--system {system.name}: {problem}; assign it in `__init__` instead") from None
+    return test.with_timeouts(timeouts)
+
+
+def ignore_proxies() -> None:
+    """Let clients connect directly: nodes are never behind a proxy."""
+    os.environ |= dict.fromkeys(("no_proxy", "NO_PROXY"), "*")

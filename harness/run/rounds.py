@@ -1,0 +1,103 @@
+"""The rounds of a scenario. Each assigns the roles, and plays the steps while clients work on new keys.
+
+The runner heals the cluster, reads the keys and checks the history after each round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from random import Random
+
+import msgspec
+
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.generator import Generator, Until
+from splitbrain.harness.nemesis.impact import Second
+from splitbrain.harness.nemesis.player import ScenarioPlayer
+from splitbrain.harness.nemesis.scenario import assign_roles
+from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.systems.client import is_answer
+from splitbrain.harness.systems.cluster import Cluster
+
+_POLL_S = 0.05
+
+_READY_TIMEOUT_S = 10.0
+"""How long a round waits for a leader, and then for the first answer to a client."""
+
+MAX_INCOMPLETE_ROUNDS = 3
+"""How many rounds a run tries, even after its time limit, while none has carried out every step."""
+
+
+class Round(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One round. Times are in seconds since the start of the run, and `end` is after the round's final reads.
+
+    `nodes` lists the leader and then the followers, if the system has a leader. `problem` says why a step failed.
+    """
+
+    begin: Second
+    end: Second
+    nodes: tuple[Node, ...] = ()
+    problem: str | None = None
+
+
+def needs_another_round(rounds: Sequence[Round], time_limit_s: float) -> bool:
+    """Return whether there is time for another round, or one is needed because the scenario was not played yet."""
+    is_unplayed = len(rounds) < MAX_INCOMPLETE_ROUNDS and all(played.problem for played in rounds)
+    return is_unplayed or measure_rounds(rounds) < time_limit_s
+
+
+def measure_rounds(rounds: Sequence[Round]) -> float:
+    """Return the seconds from the start of the first round to the end of the last."""
+    return rounds[-1].end - rounds[0].begin if rounds else 0.0
+
+
+class RoundPlayer(msgspec.Struct, frozen=True):
+    """Runs the main phase of rounds. Once `is_cancelled()` is true, clients stop."""
+
+    cluster: Cluster
+    driver: Driver
+    player: ScenarioPlayer
+    recorder: HistoryFile
+    random: Random
+    is_cancelled: Callable[[], bool]
+
+    async def play(self, operations: Generator) -> Round:
+        """Run the operations while the steps are played. The round that is returned ends with the steps."""
+        environment, has_leader = self.cluster.environment, self.cluster.system.has_leader
+        begin_s, first_index = environment.now_ns() / 1e9, len(self.recorder.peek())
+        nodes = await self._order_by_role() if has_leader else environment.nodes
+        if nodes is None:
+            return Round(begin_s, environment.now_ns() / 1e9, problem="no node claimed to be the leader")
+        outcome = environment.future()
+
+        async def play_steps() -> None:
+            await self._wait_for_answer(first_index)
+            problem = await self.player.play(assign_roles(nodes, has_leader))
+            if not outcome.done():  # its waiter may have been cancelled
+                outcome.set_result(problem)
+
+        environment.spawn(play_steps())
+        await self.driver.drive(Until(lambda: outcome.done() or self.is_cancelled(), operations))
+        problem = await outcome
+        return Round(begin_s, environment.now_ns() / 1e9, tuple(nodes) if has_leader else (), problem)
+
+    async def _order_by_role(self) -> Sequence[Node] | None:
+        """Return the leader, and then the other nodes in random order. None if there is no leader for too long."""
+        environment = self.cluster.environment
+        deadline_ns = environment.now_ns() + int(_READY_TIMEOUT_S * 1e9)
+        while environment.now_ns() < deadline_ns:
+            statuses = await self.cluster.statuses()
+            if leaders := [(status.term, node) for node, status in statuses.items() if status.leads]:
+                _, leader = max(leaders)
+                followers = [node for node in environment.nodes if node != leader]
+                return [leader, *self.random.sample(followers, len(followers))]
+            await environment.sleep(_POLL_S)
+        return None
+
+    async def _wait_for_answer(self, first_index: int) -> None:
+        """Wait until a client has got an answer. A cluster that never served one cannot be blamed for an outage."""
+        environment = self.cluster.environment
+        deadline_ns = environment.now_ns() + int(_READY_TIMEOUT_S * 1e9)
+        while environment.now_ns() < deadline_ns and not any(map(is_answer, self.recorder.peek(first_index))):
+            await environment.sleep(_POLL_S)

@@ -1,0 +1,154 @@
+"""Load the run to be shrunk, select which of its failures to preserve, and convert it to a test for the simulator."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from splitbrain.harness.definition import fix_tuning, node_names, with_schedule
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
+from splitbrain.harness.nemesis.fault import NODES, ON
+from splitbrain.harness.nemesis.targets import SOURCE
+from splitbrain.harness.replay.artefact import Artefact, build_replay_test, read_artefact
+from splitbrain.harness.replay.trust import with_code
+from splitbrain.harness.run.environment import list_simulated_kinds, require_possible
+from splitbrain.harness.shrink import variants
+from splitbrain.harness.shrink.attempt import Target, violation_ns
+from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.stored_runs.run import SavedResults, read_results
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.timeouts import read_timeouts
+from splitbrain.harness.test import Test
+from splitbrain.harness.validation import validate_test
+from splitbrain.harness.workloads.pace import MIN_WRITERS
+
+_FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)
+
+
+class RecordedFailure(msgspec.Struct, frozen=True):
+    """A failure to shrink. `run` is the directory of the run, or None if only its artefact is known."""
+
+    artefact: Artefact
+    run: Path | None
+    target: Target
+    size: Size
+    is_unrepeatable: bool = False
+
+
+def find_run(path: Path, artefact: Artefact) -> tuple[Path, SavedResults] | None:
+    """Return the directory and the results of the run that the artefact at `path` belongs to, if they are there."""
+    run = path if path.is_dir() else path.parent
+    results = read_results(run)
+    if results is None or results.seed != artefact.seed or artefact.failure not in results.signatures:
+        return None  # the artefact may have been copied into the directory of another run
+    return run, results
+
+
+def read_failure(path: Path, check: str | None = None, same_shape: bool = False, text: str = "") -> RecordedFailure:
+    """Load a run directory or an artefact. The target is the first failure of `check` whose signature contains `text`.
+
+    An exact match of `text` is preferred. Raises `UsageError` if there is no such failure.
+    """
+    artefact = read_artefact(path)
+    run, results = find_run(path, artefact) or (None, None)
+    failures = results.signatures if results else (artefact.failure,)
+    candidates = [failure for failure in failures if failure and check in (None, failure.checker)]
+    matches = sorted((failure for failure in candidates if text in str(failure)), key=lambda match: str(match) != text)
+    if candidates and not matches:
+        choices = "; ".join(short(str(failure)) for failure in candidates)
+        raise UsageError(f"--signature {short(text)}: the run has no such failure; choose from {choices}")
+    if not matches:
+        subject = "nothing" if check is None else f"no check named {short(check)}"
+        raise UsageError(
+            f"{path}: {subject} failed in this run; `splitbrain runs --verdict invalid` lists those to shrink"
+        )
+    target = Target(matches[0], same_shape, may_be_legacy=not (results and results.legacy_signatures))
+    test = artefact.definition
+    operations = len(test.operations) if test.operations else results.operations.get("total") if results else None
+    size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)
+    return RecordedFailure(artefact, run, target, size, results is not None and results.is_repeatable is False)
+
+
+class Original(msgspec.Struct, frozen=True):
+    """The failing run to shrink. `test` has an explicit schedule. `at_ns` is the time of the violation, if known.
+
+    `repeats` are tests that should reproduce the run exactly, cheapest first. It is empty if the run had real nodes.
+    """
+
+    target: Target
+    size: Size
+    test: Test
+    at_ns: int | None
+    repeats: tuple[Test, ...]
+    is_unrepeatable: bool = False
+
+
+def to_original(failure: RecordedFailure, system: str | None = None, workload: str | None = None) -> Original:
+    """Convert a failure. `system` and `workload` name the user's own code. Raises `UsageError`.
+
+    Faults of real nodes and of scenarios get new targets, and those that cannot be simulated are dropped.
+    """
+    artefact, target = failure.artefact, failure.target
+    recorded = validate_test(with_code(artefact.definition, system, workload), runs_own_code=True)
+    validate_test(with_schedule(recorded, artefact.schedule), runs_own_code=True)
+    test = _to_simulated_test(replace(artefact, definition=recorded))
+    require_possible(test)
+    at_ns, size = violation_ns(failure.run, target) if failure.run else None, failure.size
+    if recorded.environment != SimEnvironment.name or recorded.scenario:
+        windows = variants.clear_targets(_adapt_faults(test, artefact.schedule))
+        return Original(target, size, variants.with_faults(test, windows), at_ns, (), failure.is_unrepeatable)
+    prefix = []
+    if at_ns is not None and not test.operations and (end_ns := at_ns + 500 * variants.MS) < variants.limit_ns(test):
+        prefix = [
+            variants.with_faults(test, [window for window in artefact.schedule if window.begin_ns < end_ns], end_ns)
+        ]
+    scheduled = test if test.schedule is not None else with_schedule(test, artefact.schedule)
+    # A schedule changes the run of programs, so trying all of it would rarely be worth its cost.
+    repeats = (*prefix, test) if test.simulates_programs else (*prefix, scheduled, test)
+    return Original(target, size, scheduled, at_ns, repeats, failure.is_unrepeatable)
+
+
+def _to_simulated_test(artefact: Artefact) -> Test:
+    """Return the artefact's test for the simulator.
+
+    Random tuning is made explicit, since another seed would change it. Fields that an exported test cannot set are
+    reset.
+    """
+    test = replace(build_replay_test(artefact, SimEnvironment.name, 0), fail_fast=UNSET)
+    if test.scenario:
+        last_ns = max((window.end_ns or window.begin_ns for window in artefact.schedule), default=0)
+        test = with_schedule(replace(test, time_limit_s=max(test.time_limit_s, last_ns / 1e9)), artefact.schedule)
+    test = fix_tuning(test)
+    defaults = {
+        field.name: field.default for field in msgspec.structs.fields(Test) if field.name in _FIELDS_RESET_TO_DEFAULT
+    }
+    test = test.with_timeouts(read_timeouts(SYSTEMS.find(test.system), test.timeout_options))
+    return replace(test, nodes=node_names(len(test.nodes)), writers=MIN_WRITERS, **defaults)
+
+
+def _adapt_faults(test: Test, schedule: Schedule) -> list[FaultWindow]:
+    """Return the faults that the simulator can inject, without the nodes that a scenario has named."""
+    kinds = list_simulated_kinds(test, dict.fromkeys(window.fault for window in schedule))
+    windows = [window for window in schedule if (window.fault, str(window.asked.get("kind", ""))) in kinds]
+    if test.simulates_programs:
+        return [replace(window, asked=_omit(window.asked, NODES)) for window in windows]
+    return list(map(_drop_log_trigger, windows))
+
+
+def _omit(asked: Mapping[str, object], *keys: str) -> dict[str, object]:
+    return {key: value for key, value in asked.items() if key not in keys}
+
+
+def _drop_log_trigger(window: FaultWindow) -> FaultWindow:
+    """Return the fault at its recorded time. The simulated Raft writes no logs, so any node replaces the source."""
+    asked = _omit(window.asked, ON, NODES)
+    fault = fault_type(window.fault)
+    return replace(window, asked={**asked, str(fault.aim()): "one"} if fault.find_target(asked) == SOURCE else asked)

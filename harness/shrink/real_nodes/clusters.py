@@ -1,0 +1,173 @@
+"""Run candidates as ordinary tests, each on a new cluster, and measure the scenario that a search has found.
+
+The directory of each candidate's last failure is kept.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.replay.artefact import first_signature
+from splitbrain.harness.replay.recurrence import confidence_interval
+from splitbrain.harness.run.launch import run_test
+from splitbrain.harness.run.rounds import measure_rounds
+from splitbrain.harness.shrink.attempt import Target
+from splitbrain.harness.shrink.real_nodes.candidate import Candidate
+from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
+from splitbrain.harness.shrink.summary import Measurement
+from splitbrain.harness.store import RunDirectory, Say
+from splitbrain.harness.test import MAX_SEED, Test
+from splitbrain.harness.validation import validate_test
+from splitbrain.harness.workloads import WORKLOADS
+
+_MIN_TIMEOUT_S = 10.0
+
+MIN_TIME_LIMIT_S = 20.0
+"""The time limit of a shrunk scenario. A correct system has to withstand it for that long."""
+
+
+class FreshClusters:
+    """Runs variants of `test` in subdirectories of `scratch`, until `deadline_s` on the monotonic clock."""
+
+    def __init__(self, test: Test, target: Target, scratch: Path, deadline_s: float, say: Say) -> None:
+        self.count = 0
+        self.failed_runs: dict[Candidate, tuple[Path, Results]] = {}
+        self.other_failures: Counter[str] = Counter()
+        """How many runs violated only something else than the target, by signature."""
+        self._test = test
+        self._target = target
+        self._scratch = scratch
+        self._deadline_s = deadline_s
+        self._say = say
+        self._notices: set[str] = set()
+        self._has_formed_any = False
+
+    def attempt(self, candidate: Candidate, time_limit_s: float) -> AttemptOutcome:
+        """Run the candidate for the search. A smaller cluster may be impossible, and any may fail to start by chance.
+
+        Raises `EnvironmentFailure` or `UsageError` if the recorded cluster cannot be started, and none has been yet.
+        """
+        began_s, is_smaller = time.monotonic(), candidate.nodes < len(self._test.nodes)
+        is_hopeless = not (is_smaller or self._has_formed_any)
+        try:
+            results = self.run(candidate, self._shorten_timeouts(self._test, is_smaller), time_limit_s)
+        except UsageError as error:
+            if is_hopeless:
+                raise
+            self._say(f"{candidate}: not possible: {error}")
+            return AttemptOutcome(False, 0.0, time.monotonic() - began_s, has_formed=False)
+        has_formed = results.began_ns is not None
+        if is_hopeless and not has_formed:
+            raise EnvironmentFailure(results.reason)
+        self._has_formed_any |= has_formed
+        has_failed, rounds_s = self._target.find_in(results) is not None, measure_rounds(results.rounds or ())
+        is_conclusive = results.verdict is not Verdict.UNKNOWN
+        return AttemptOutcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive)
+
+    def run(self, candidate: Candidate, test: Test, time_limit_s: float) -> Results:
+        """Run `test` with the candidate's scenario and a new seed, say what happened, and return the results."""
+        self.count += 1
+        path = self._scratch / str(self.count)
+        seed = (abs(test.seed) + self.count) % MAX_SEED
+        test = replace(candidate.apply_to(test), time_limit_s=time_limit_s, seed=seed, drop_data=True)
+        path.mkdir()
+        results = run_test(validate_test(test, runs_own_code=True), RunDirectory(self._scratch, path), self._say_once)
+        self._say(f"{candidate}: {self._describe(results)}")
+        if self._target.find_in(results) is None:
+            other, was_hurried = first_signature(results), test.recovery_limit_s < self._test.recovery_limit_s
+            if other is not None and not (was_hurried and other.checker == "recovery"):
+                self.other_failures[str(other)] += 1
+            shutil.rmtree(path, ignore_errors=True)
+            return results
+        if candidate in self.failed_runs:
+            shutil.rmtree(self.failed_runs[candidate][0], ignore_errors=True)
+        self.failed_runs[candidate] = path, results
+        return results
+
+    def _say_once(self, notice: str) -> None:
+        """Pass on a notice of a run, such as that an image is being built, unless an earlier run gave it."""
+        if notice not in self._notices:
+            self._notices.add(notice)
+            self._say(notice)
+
+    def _describe(self, results: Results) -> str:
+        seconds = measure_rounds(results.rounds or ())
+        if self._target.find_in(results) is not None:
+            return f"failed after {seconds:.1f} s"
+        if results.verdict is Verdict.INVALID:
+            return f"failed differently: {first_signature(results)}"
+        return f"passed for {seconds:.1f} s" if results.verdict is Verdict.VALID else f"unknown: {results.reason}"
+
+    def _shorten_timeouts(self, test: Test, is_smaller: bool) -> Test:
+        """Return the test with timeouts that fit into the remaining time.
+
+        The recovery timeout stays if the failure is one of recovery, since a shorter one would produce that failure.
+        """
+        timeouts, remaining_s = test.timeouts, max(self._deadline_s - time.monotonic(), _MIN_TIMEOUT_S)
+        if is_smaller:
+            timeouts = timeouts._replace(
+                startup_timeout=min(timeouts.startup_timeout, max(remaining_s / 4, _MIN_TIMEOUT_S))
+            )
+        if self._target.signature.checker != "recovery":
+            timeouts = timeouts._replace(recovery_timeout=min(timeouts.recovery_timeout, remaining_s))
+        return test.with_timeouts(timeouts)
+
+
+def choose_time_limit(search: ScenarioSearch) -> float:
+    """Return the time limit of the result: more than its attempts had, so that it fails even more reliably."""
+    return max(MIN_TIME_LIMIT_S, 2 * search.time_limit_s)
+
+
+def run_measurements(best: Candidate, test: Test, search: ScenarioSearch, clusters: FreshClusters) -> Iterator[Results]:
+    """Yield the results of the candidate on fresh clusters.
+
+    Their number is fixed in advance, even if they then take longer than expected. Failing runs are shorter than others,
+    so stopping at a deadline would distort the rate.
+    """
+    time_limit_s = choose_time_limit(search)
+    for _ in range(search.count_measurements(best, time_limit_s)):
+        yield clusters.run(best, test, time_limit_s)
+
+
+def summarize_measurements(target: Target, outcomes: Sequence[Results]) -> Measurement | None:
+    """Count the outcomes; None if there are none."""
+    failures = [results for results in outcomes if target.find_in(results) is not None]
+    invalid, unknown = (
+        sum(results.verdict is verdict for results in outcomes) for verdict in (Verdict.INVALID, Verdict.UNKNOWN)
+    )
+    low, high = confidence_interval(len(failures), len(outcomes) - unknown)
+    seconds = [round(measure_rounds(results.rounds), 2) for results in failures if results.rounds]
+    measurement = Measurement(len(outcomes), len(failures), invalid - len(failures), unknown, low, high, seconds)
+    return measurement if outcomes else None
+
+
+def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> list[str]:
+    """Return the limits of what the search has shown."""
+    notes, best = [], search.best
+    if not (workload := WORKLOADS.find(test.workload)).is_repeatable:
+        cause = f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`"
+        notes.append(f"{cause}; each cluster ran a single round")
+    score = search.scores[best] if best is not None and search.reliable is None else None
+    if score is not None and score.failures < score.attempts:
+        rate = f"this scenario failed in {score.failures} of {score.attempts} attempts, and none failed reliably"
+        notes.append(f"the failure is too rare to shrink in this time: {rate}; try a larger --wall")
+    elif best is not None and not search.is_finished:
+        notes.append("the search ended before it had tried every simpler scenario; a larger --wall may find one")
+    scores = [score for candidate, score in search.scores.items() if not candidate.faults]
+    if best is not None and best.faults and (attempts := sum(score.attempts for score in scores)):
+        failures = sum(score.failures for score in scores)
+        notes.append(f"without faults, it failed in {failures} of {attempts} attempts; other faults may cause it too")
+    notes += [
+        f"a cluster of size {size} did not form, and was not tried again" for size in sorted(search.impossible_sizes)
+    ]
+    others = clusters.other_failures.most_common(3)
+    return [*notes, *(f"{count} of the attempts failed differently: {signature}" for signature, count in others)]

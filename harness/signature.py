@@ -1,0 +1,179 @@
+"""Failure signatures, which identify two failing runs as the same bug. This module does no I/O.
+
+A signature consists of the failed check, the violated rule and the shape of the counterexample. It omits everything
+that varies by chance: keys, values, times, processes, log lines and paths. Two bugs that look alike to clients, such as
+two causes of stale reads, have the same signature. Baselines store signatures, so changing their text makes accepted
+failures look new.
+
+Earlier releases gave each failed check one signature, computed by different rules. Their baselines and artefacts are
+matched against this legacy signature.
+
+Legacy signatures follow the rules of earlier releases.
+
+Up to version 0.1.0, results described a violation only in printed text, which this module parses. It never sees the
+text of newer results, so that text is free to change.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from typing import Protocol
+
+import msgspec
+
+from splitbrain.harness.agent.measurements import CRASH_SIGNALS
+
+_QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
+_MAX_MESSAGE_LENGTH = 2000
+_PREFIX_LENGTH = 50
+_MAX_WORDS = 20
+
+_VARIABLE_PARTS = r"\([^()]*\)|'[^']*'|\"[^\"]*\"|\b[a-z]*\d[\w.]*\b|\bkey \S+"
+_ROW = (
+    r"^  (?P<mark>[> ]) +-?[\d.]+ \.\. +(?:-?[\d.]+|open)  \S+: (?P<f>\S+)"
+    r"(?: \[(?P<key>[^\]]*)\])?(?: (?P<argument>.*?))?"
+    r" -> (?P<outcome>.*?)(?: @(?P<version>\d+))?$"
+)
+"""A row of a printed counterexample. If the operation has no key, a list argument matches as the key."""
+
+
+class Signature(msgspec.Struct, frozen=True, order=True):
+    """The check that failed, the rule that was violated, and the shape of the counterexample."""
+
+    checker: str
+    rule: str
+    shape: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.checker}: {self.rule}" + (f" ({self.shape})" if self.shape else "")
+
+
+class Identity(msgspec.Struct, frozen=True):
+    """The part of a violation that goes into its signature: the rule and, optionally, the shape."""
+
+    rule: str
+    shape: str = ""
+
+
+class StoredFailure(Protocol):
+    """A violation in the results of any version. Old results describe it only in text, and have no `identity`."""
+
+    @property
+    def identity(self) -> Identity | None: ...
+    @property
+    def reason(self) -> str: ...
+    @property
+    def detail(self) -> str:
+        """The long text of the violation, such as its counterexample."""
+
+
+class FailedCheck(StoredFailure, Protocol):
+    """The first violation that a check found, and the `others`. Results of earlier releases have no `legacy`."""
+
+    @property
+    def others(self) -> Sequence[StoredFailure]: ...
+    @property
+    def legacy(self) -> Identity | None: ...
+
+
+def signature_of(checker: str, failure: StoredFailure) -> Signature:
+    """Return the signature of a violation, or of the first violation of a failed check."""
+    identity = failure.identity
+    if identity is None:
+        return Signature(checker, *parse_rule_and_shape(failure.reason, failure.detail))
+    return Signature(checker, identity.rule, identity.shape)
+
+
+def all_signatures(checker: str, check: FailedCheck) -> list[Signature]:
+    """Return the signatures of all violations that a check found."""
+    return [signature_of(checker, failure) for failure in (check, *check.others)]
+
+
+def legacy_signature(checker: str, check: FailedCheck) -> Signature:
+    """Return the signature that earlier releases gave a failed check."""
+    legacy = check.legacy
+    return signature_of(checker, check) if legacy is None else Signature(checker, legacy.rule, legacy.shape)
+
+
+def plain_words(message: str, values: Collection[str] = ()) -> str:
+    """Derive a rule from a user's message by keeping only the ordinary words of its first line.
+
+    Drops quoted and bracketed text, the given `values`, and every word with a digit or a symbol, such as a path.
+    """
+    text, count = _mask_values(message.strip(), values).partition("\n")[0][:_MAX_MESSAGE_LENGTH], 1
+    while count:  # brackets nest
+        text, count = re.subn(_QUOTED_OR_BRACKETED, " ", text)
+    words = (word.strip(",;:.!?") for word in text.split())
+    return " ".join([word for word in words if re.sub("['_-]", "", word).isalpha()][:_MAX_WORDS])
+
+
+def _mask_values(message: str, values: Collection[str]) -> str:
+    """Return the message with a digit in place of each value, which also disqualifies a word such as "alice's".
+
+    Only whole values match, so that a value does not remove words that it merely shares with the message.
+    """
+    head = message[: _MAX_MESSAGE_LENGTH + _PREFIX_LENGTH]
+    candidates = (value for value in map(str.strip, values) if value[:_PREFIX_LENGTH] in head and value in message)
+    occurring = sorted((value for value in candidates if any(map(str.isalpha, value))), key=len, reverse=True)
+    if not occurring:
+        return message
+    # Neither a part of a longer word, nor the "s" of "leader's", nor the "b" of b'bytes'.
+    return re.sub(rf"(?<![^\W_])(?<!\w')(?!b')(?:{'|'.join(map(re.escape, occurring))})(?![^\W_])", "0", message)
+
+
+def format_crash_rule(signal: str) -> str:
+    """Return the rule in the signature of a crash. Baselines store it, so it must never change."""
+    return f"a node crashed with {signal}"
+
+
+def is_recovery_failure_of_crash(failure: Signature, crash: Signature) -> bool:
+    """Return whether `failure` is that of a cluster which did not recover from the same kind of exit as `crash`."""
+    if (failure.checker, crash.checker) != ("recovery", "exits"):
+        return False
+    return any(
+        failure.rule.startswith((f"a node was ended by {signal}", f"a node exited with code {status}"))
+        for status, signal in CRASH_SIGNALS.items()
+        if crash.rule == format_crash_rule(signal)
+    )
+
+
+class _PrintedOperation(msgspec.Struct, frozen=True):
+    """A parsed row. `value` is the value read or written. The marked operation cannot be linearized."""
+
+    kind: str
+    value: str
+    version: int | None
+    is_marked: bool
+
+
+def without_details(message: str) -> str:
+    """Return the message without numbers, node names and quoted text, as legacy signatures have it."""
+    return re.sub(r"[\s,;:]+", " ", re.sub(_VARIABLE_PARTS, "", message)).strip()
+
+
+def parse_rule_and_shape(reason: str, detail: str) -> tuple[str, str]:
+    """Return the rule and the shape of a failed check, given its reason and its printed counterexample."""
+    ops = [_parse_row(match) for line in detail.splitlines() if (match := re.match(_ROW, line))]
+    marked = next((op for op in ops if op.is_marked), None)
+    if marked is None:
+        return without_details(reason), ""
+    others = [op for op in ops if not op.is_marked]
+    if any(op.version == marked.version and op.value != marked.value for op in others if op.version is not None):
+        return "two values under one version", marked.kind
+    if marked.version is not None and len(others) == 1 and others[0].version is not None:
+        direction = "back" if marked.version < others[0].version else "ahead"
+        return f"a version goes {direction}", marked.kind
+    kinds = sorted({op.kind for op in others})
+    return "no order explains it", " after ".join([marked.kind, ", ".join(kinds)]).strip()
+
+
+def _parse_row(match: re.Match[str]) -> _PrintedOperation:
+    """Convert a matched row of a printed counterexample to an operation."""
+    status, _, actual = match["outcome"].partition(", saw ")
+    kind = match["f"] if status == "ok" or match["f"] == "read" else f"{match['f']} {status}"
+    arguments = match["argument"] or (match["key"] if match["f"] == "cas" else None) or "null"
+    argument = arguments.strip("()[]").rpartition(", ")[2]  # a cas has two; the second is the new value
+    value = actual or (argument if status == "ok" else status)
+    version = None if match["version"] is None else int(match["version"])
+    return _PrintedOperation(kind, value, version, match["mark"] == ">")

@@ -1,0 +1,216 @@
+"""The smoke test steps that call client methods. Only the last one injects a fault."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import pairwise
+
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.history import History
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.coverage import count_overlaps, is_timeout_error
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
+from splitbrain.harness.smoke_test.cluster import Fixture, without_version
+from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.client import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
+from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.workloads import WORKLOADS
+
+_ROUNDS = 3
+_REREAD_DELAY_S = 1.0
+_CHECK_BUDGET_S = 5.0
+_CONCURRENCY_HINT = "with concurrent clients (do they share a connection?)"
+_MAX_ERROR_SHARE = 0.1
+"""The share of calls that may fail without any fault, since some systems occasionally elect a new leader."""
+
+
+async def check_read(fixture: Fixture) -> str:
+    """Check that reading a key that was never written returns None. Return the step's message."""
+    answer = await fixture.call(fixture.test.nodes[0], "read", fixture.new_key())
+    if without_version(answer) is not None:
+        raise StepFailed(f"`read` returned {short_repr(answer)} for a key that was never written; return None")
+    return "reading a key that was never written returns None"
+
+
+async def check_write(fixture: Fixture) -> str:
+    """Check that a write succeeds within the operation timeout. Return a message with its duration.
+
+    A result of False fails the step, since a run would count it as a success.
+    """
+    key, began_ns = fixture.new_key(), fixture.environment.now_ns()
+    answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
+    took_s, limit_s = (fixture.environment.now_ns() - began_ns) / 1e9, fixture.test.operation_timeout_s
+    if answer is False:
+        raise StepFailed("`write` returned False, which counts as success; raise an exception if a write fails")
+    if took_s > limit_s:
+        problem = f"`write` took {took_s:.1f} s, but calls time out after {limit_s:g} s in a run"
+        raise StepFailed(f"{problem}; raise {describe_setting('operation_timeout')}")
+    return f"a write took {took_s * 1e3:.0f} ms"
+
+
+async def check_read_back(fixture: Fixture) -> str:
+    """Write through each node in turn, and immediately read the value back through every node.
+
+    Stores `fixture.versions` and `fixture.last_written` for later steps.
+    """
+    key, nodes, value = fixture.new_key(), fixture.test.nodes, 0
+    for number in range(_ROUNDS * len(nodes)):
+        writer, value = nodes[number % len(nodes)], value + 1
+        written = await fixture.call(writer, "write", key, value)
+        answers = {reader: await fixture.call(reader, "read", key) for reader in nodes}
+        for reader, answer in answers.items():
+            if (actual := without_version(answer)) != value or type(actual) is not int:
+                raise StepFailed(await _diagnose_wrong_read(fixture, key, value, writer, reader, actual))
+        fixture.versions.append(
+            next((reply.version for reply in (written, *answers.values()) if isinstance(reply, Versioned)), None)
+        )
+    fixture.last_written = key, value
+    return f"every node returned each of the {value} values written"
+
+
+async def _diagnose_wrong_read(
+    fixture: Fixture, key: int, value: int, writer: Node, reader: Node, actual: object
+) -> str:
+    """Explain why a node did not return the written value. Reads again after a delay, to detect replication lag."""
+    returned = short_repr(actual)
+    if actual is not None and type(actual) is not int:
+        return f"`read` returned {returned} instead of {value}; return values exactly as they were written"
+    if reader == writer:
+        return f"`read` returned {returned} after a `write` of {value}; does `write` return before it is done?"
+    problem = f"`read` on {reader} returned {returned} after a `write` of {value} on {writer}"
+    await fixture.environment.sleep(_REREAD_DELAY_S)
+    if without_version(await fixture.call(reader, "read", key)) == value:
+        return f"{problem}, and the right value later; `write` returns too early, or `read` uses a stale replica"
+    return f"{problem}, even {_REREAD_DELAY_S:g} s later; join the nodes in `command` or `form`, or use --nodes 1"
+
+
+async def check_cas(fixture: Fixture) -> str:
+    """Call `cas` on a key that was never written, then with the current value, then with an outdated value."""
+    key, node = fixture.new_key(), fixture.test.nodes[0]
+    for old, new, expected, should_succeed in ((None, 1, 1, True), (1, 2, 2, True), (1, 3, 2, False)):
+        answer = await fixture.call(node, "cas", key, old, new)
+        if not isinstance(answer, bool | Versioned | Mismatch):
+            hint = "return True if it succeeded, and False or a Mismatch if not"
+            raise StepFailed(f"`cas` returned {short_repr(answer)}; {hint}")
+        outcome = f"`cas` from {old} to {new} returned {short_repr(answer)}"
+        before = {1: "was never written", 2: "was 1", 3: "was 2"}[new]
+        if (answer is True or isinstance(answer, Versioned)) != should_succeed:
+            raise StepFailed(f"{outcome} although the key {before}")
+        if (actual := without_version(await fixture.call(node, "read", key))) != expected:
+            raise StepFailed(f"{outcome} while the key {before}, and then `read` returned {short_repr(actual)}")
+    return "`cas` succeeds only if the key has the expected value"
+
+
+async def check_versions(fixture: Fixture) -> str:
+    """Check that the versions seen by the `read back` step are increasing integers.
+
+    Raises `NotApplicable` if clients return no versions.
+    """
+    versions = fixture.versions
+    if not versions or set(versions) == {None}:
+        raise NotApplicable("clients return no versions; returning `Versioned(value, version)` finds more violations")
+    if invalid := [version for version in versions if type(version) is not int]:
+        raise StepFailed(f"a version was {short_repr(invalid[0])}; it must be an integer that grows with each update")
+    if pair := next(((old, new) for old, new in pairwise(versions) if old >= new), None):  # type: ignore[operator]  # they are numbers
+        raise StepFailed(f"version {pair[1]} came after version {pair[0]}; it must grow with each update of the key")
+    return f"the version increased with each of {len(versions)} updates"
+
+
+async def check_concurrent_clients(fixture: Fixture) -> str:
+    """Run several clients on the same keys concurrently, and check their history as a run would.
+
+    Also fails if a coroutine blocks its event loop or too many calls fail. Stores `fixture.examples` for the `errors`
+    step. Raises `StepSkipped` if the verdict is unknown or no two updates overlapped.
+    """
+    events = await fixture.run_concurrent_clients()
+    fixture.examples = {event.f: event for event in events if event.type == "invoke"}
+    blocking = await fixture.environment.call_adapter(find_blocking, fixture.system)
+    for method, seconds in blocking.methods.items():
+        problem = f"`{method}` is a coroutine that blocks its event loop for {seconds * 1e3:.0f} ms"
+        raise StepFailed(f"{problem}; await the slow call, or make it a plain method without `async`")
+    completions = [event for event in events if event.type != "invoke"]
+    errors = Counter(str(event.error) for event in completions if event.error and event.error not in ANSWERS)
+    for f, count in Counter(event.f for event in completions).items():
+        if not any(event.f == f and is_answer(event) for event in completions):
+            last_error = next((event.error for event in reversed(completions) if event.f == f), None)
+            raise StepFailed(f"none of {count} calls of `{f}` succeeded {_explain_concurrent_error(last_error)}")
+    if errors.total() > len(completions) * _MAX_ERROR_SHARE:
+        text, count = errors.most_common(1)[0]
+        raise StepFailed(f"{count} of {len(completions)} calls failed {_explain_concurrent_error(text)}")
+    workload = fixture.test.new_workload()
+    result = workload.check(History.of_events(events), Budget(seconds=_CHECK_BUDGET_S))
+    if result.verdict is Verdict.INVALID:
+        raise StepFailed(f"the history is invalid even without faults: {result.reason}")
+    if result.verdict is Verdict.UNKNOWN:
+        raise StepSkipped(f"no verdict: {result.reason}")
+    if not (overlaps := count_overlaps(events, workload.reads)[1]):
+        raise StepSkipped(f"no two updates of the same {workload.unit} overlapped")
+    calls = f"{len(completions)} calls by {fixture.test.concurrency} concurrent clients"
+    return f"{calls} form a valid history; {overlaps} pairs of updates overlapped"
+
+
+def _explain_concurrent_error(error: object) -> str:
+    """Return the end of the message about calls that failed with this error."""
+    hint = f"; if calls are just slow, raise {describe_setting('operation_timeout')}" if is_timeout_error(error) else ""
+    return f"{_CONCURRENCY_HINT}: {error}{hint}"
+
+
+async def check_close(fixture: Fixture) -> str:
+    """Use a client, close it, and check that `close` returns in time without an error.
+
+    Raises `NotApplicable` for a built-in client, or one without `close`.
+    """
+    system, environment = fixture.system, fixture.environment
+    if type(system).open_client is not System.open_client:
+        raise NotApplicable("the system uses a built-in client")
+    try:
+        await environment.call_adapter(
+            use_and_close_client, system, environment, fixture.new_key(), fixture.call_timeout_s
+        )
+    except Definite as failure:
+        raise StepSkipped(f"`client` {fixture.describe_error(failure)}") from failure
+    return "`close` returned without an error"
+
+
+async def check_errors(fixture: Fixture) -> str:
+    """Kill every node, and check that each method raises. One that swallows errors would do so in a partition too.
+
+    The nodes are not restarted, so this must be the last step. It is not applicable to an existing cluster. Workloads
+    without `read` and `write` use `_check_workload_errors`.
+    """
+    environment = fixture.environment
+    if environment.is_formed:
+        raise NotApplicable("this step kills every node, which is not done to an existing cluster")
+    if not {"read", "write"} <= {*WORKLOADS.find(fixture.test.workload).calls}:
+        return await _check_workload_errors(fixture)
+    await environment.on_all(environment.nodes, environment.kill)
+    raised = []
+    for method, arguments in (("read", ()), ("write", (1,)), ("cas", (None, 1))):
+        if method not in WORKLOADS.find(fixture.test.workload).calls:
+            continue
+        try:
+            answer = await fixture.call_unchecked(fixture.test.nodes[0], method, fixture.new_key(), *arguments)
+        except (Definite, Indefinite):
+            raised.append(f"`{method}`")
+            continue
+        raise StepFailed(f"`{method}` returned {short_repr(answer)} while all nodes were down; do not catch errors")
+    return f"{', '.join(raised[:-1])} and {raised[-1]} raised exceptions while all nodes were down"
+
+
+async def _check_workload_errors(fixture: Fixture) -> str:
+    """Like `check_errors`, for workloads other than registers: repeats the operations that `compete` recorded."""
+    if not fixture.examples:
+        raise StepSkipped("`compete` must make some calls first")
+    environment, workload = fixture.environment, fixture.test.new_workload()
+    try:
+        client = await fixture.client(fixture.test.nodes[0])
+    except Definite as error:
+        raise StepSkipped(f"`client` {fixture.describe_error(error)}") from error
+    await environment.on_all(environment.nodes, environment.kill)
+    for f, example in fixture.examples.items():
+        completion = await workload.carry_out(client, example)
+        if completion.type == "ok" or completion.error in ANSWERS:
+            raise StepFailed(f"`{workload.methods.get(f, f)}` returned while all nodes were down; do not catch errors")
+    return "every operation failed while all nodes were down"

@@ -1,0 +1,107 @@
+"""The cluster and clients that the smoke test's steps share."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+from splitbrain.checkers.history import Event
+from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
+from splitbrain.harness.smoke_test.errors import StepFailed
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.client import Client, Definite, Indefinite, Versioned
+from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.systems.wrapper import UnrecordableResult
+from splitbrain.harness.test import Test
+
+_CALL_MARGIN_S = 2.0
+"""How much longer than in a run a call may take, so that the `write` step can say how slow it is."""
+
+_FIRST_KEY = 1_000_000
+"""Lower keys are reserved for the `compete` step."""
+
+
+class Fixture:
+    """A cluster with one client per node, and the state that steps pass on to later steps.
+
+    `run_concurrent_clients` runs the workload briefly and returns its history.
+    """
+
+    def __init__(
+        self,
+        test: Test,
+        environment: Environment,
+        system: System,
+        compete: Callable[[], Awaitable[Sequence[Event]]],
+        began_s: float,
+    ) -> None:
+        self.test = test
+        self.environment = environment
+        self.system = system
+        self.cluster = Cluster(environment, system)
+        self.run_concurrent_clients = compete
+        self.call_timeout_s = test.operation_timeout_s + _CALL_MARGIN_S
+        self.ready_ns = 0
+        """When the cluster began to serve."""
+        self.versions: list[object] = []
+        """The versions returned by successive updates of one key."""
+        self.last_written: tuple[int, object] | None = None
+        self.examples: dict[str, Event] = {}
+        """One invocation of each operation type that the workload performed."""
+        self._clients: dict[Node, Client] = {}
+        origin = environment.origin
+        self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.is_formed and origin else 0)
+        self.began_s = began_s
+        """The wall-clock time at which the smoke test began, for comparison with file modification times."""
+
+    def new_key(self) -> int:
+        """Return an unused key."""
+        self._key += 1
+        return self._key
+
+    async def call(self, node: Node, method: str, *arguments: object) -> object:
+        """Call a method of the node's client and return the result. Converts its errors to `StepFailed`."""
+        try:
+            return await self.call_unchecked(node, method, *arguments)
+        except (Definite, Indefinite, UsageError) as error:
+            raise StepFailed(f"`{method}` {self.describe_error(error)}") from error
+
+    async def call_unchecked(self, node: Node, method: str, *arguments: object) -> object:
+        """Call a method of the node's client, and let its errors propagate."""
+        return await (await self.client(node)).call(method, *arguments)
+
+    async def client(self, node: Node) -> Client:
+        """Return the node's client, opening it on first use."""
+        if node not in self._clients:
+            self._clients[node] = self.create_client(node, self.call_timeout_s)
+            await self._clients[node].open()
+        return self._clients[node]
+
+    def create_client(self, node: Node, timeout_s: float) -> Client:
+        """Return a new, unopened client, whose errors `describe_error` can explain."""
+        return self.environment.create_client(partial(DiagnosedClient, self.system), node, timeout_s)
+
+    def close(self) -> None:
+        """Close all open clients."""
+        for client in self._clients.values():
+            client.close()
+        self._clients.clear()
+
+    def describe_error(self, error: Exception, limit_s: float | None = None) -> str:
+        """Describe how a call failed, to follow the method's name in a message, with the line in the user's code."""
+        if isinstance(error, UsageError):
+            return f"failed: {error}"
+        if isinstance(error, UnrecordableResult):
+            return f"{error}; return values exactly as they were written"
+        if get_cause(error).is_timeout:
+            hint = f"set timeouts on its connections, or raise {describe_setting('operation_timeout')}"
+            return f"did not return within {limit_s or self.call_timeout_s:g} s; {hint}"
+        return f"raised {error}{get_cause(error).location}"
+
+
+def without_version(answer: object) -> object:
+    """Return the value of an answer that may have a version."""
+    return answer.value if isinstance(answer, Versioned) else answer

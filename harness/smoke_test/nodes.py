@@ -1,0 +1,319 @@
+"""The smoke test steps that start, kill and pause nodes, and inspect their ports and their data.
+
+Local and simulated nodes share this machine's disk. If they write to the same files, a program that replicates nothing
+looks like a working cluster, and each run reads the data of the previous one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+from splitbrain.harness.agent.measurements import Listener, PortUse
+from splitbrain.harness.environments.base import Capability, Node
+from splitbrain.harness.environments.local.environment import LocalEnvironment
+from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, query_status, short_repr
+from splitbrain.harness.smoke_test.cluster import Fixture, without_version
+from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
+from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.client import Client, Definite, Indefinite
+from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND, FormError
+from splitbrain.harness.systems.timeouts import describe_setting
+
+T = TypeVar("T")
+
+_CONFIRM_MISTAKE_S = 3.0
+"""How long a mistake must persist before it is reported, since a node that is still starting looks much the same."""
+_NO_LEADER = "`has_leader` is set, but no node reports `NodeStatus(leads=True)`"
+_CHILD_HINT = "start it as a child of `command`"
+_MIN_UPTIME_S = 3.0
+"""How long nodes must keep running after the cluster is ready, to show that their command stays in the foreground."""
+_POLL_S = 0.2
+
+_NON_DATA_DIRECTORIES = ("/dev/", "/proc/", "/sys/", "/run/", "/var/log/")
+"""Directories that nodes may write to, since they do not hold data."""
+_MAX_FILES_PER_PATH = 1000
+_SHARED = "shared with other nodes and later runs; use `node.data`"
+
+
+async def check_start(fixture: Fixture) -> str:
+    """Wait until the cluster is healthy, or until it is clear why it will not be.
+
+    Joins the nodes into a cluster first, and stores `fixture.ready_ns`.
+    """
+    began_ns = fixture.environment.now_ns()
+    if problem := await fixture.cluster.form(fixture.system.startup_timeout_s, _StartupWatcher(fixture).diagnose):
+        raise StepFailed(problem)
+    fixture.ready_ns = fixture.environment.now_ns()
+    return f"{len(fixture.test.nodes)} nodes were ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
+
+
+class _Diagnosis(NamedTuple):
+    """Why a cluster is not healthy. `is_bug` means that the adapter's code is wrong, so that waiting cannot help."""
+
+    message: str
+    is_bug: bool = False
+
+
+class _StartupWatcher:
+    """Watches a starting cluster for mistakes in the adapter.
+
+    A node that listens on other ports, or knows no leader, may just be starting. That is reported
+    only at the startup timeout.
+    """
+
+    def __init__(self, fixture: Fixture) -> None:
+        self._fixture = fixture
+        self._diagnosis: _Diagnosis | None = None
+        self._since_ns = fixture.environment.now_ns()
+        self._has_mentioned_wait = False
+
+    async def diagnose(self, problem: str) -> str | None:
+        """Return why the cluster is not healthy, if more is known than `problem`. Raises `StepFailed` for a bug."""
+        environment = self._fixture.environment
+        if isinstance(problem, FormError) and problem.error_type in PROGRAMMING_ERRORS:
+            diagnosis: _Diagnosis | None = _Diagnosis(f"`form` raised {problem}", is_bug=True)
+        else:
+            diagnosis = await _diagnose_startup(self._fixture)
+        if diagnosis != self._diagnosis:
+            self._diagnosis, self._since_ns = diagnosis, environment.now_ns()
+        if diagnosis is None:
+            return None
+        if environment.now_ns() - self._since_ns > _CONFIRM_MISTAKE_S * 1e9:
+            if diagnosis.is_bug:
+                raise StepFailed(diagnosis.message)
+            if not self._has_mentioned_wait:
+                self._has_mentioned_wait = True
+                environment.say(f"waiting up to {self._fixture.system.startup_timeout_s:g} s for the nodes to start")
+        return f"{problem}; {diagnosis.message}"
+
+
+async def _diagnose_startup(fixture: Fixture) -> _Diagnosis | None:
+    """Return what keeps the cluster from becoming healthy, or None if nothing is found."""
+    statuses = {}
+    for node in fixture.test.nodes:
+        answer = await _query_status(fixture, node)
+        if isinstance(answer, str):
+            return _Diagnosis(answer, is_bug=True)
+        if answer is None:
+            wrong_address = await fixture.cluster.describe_wrong_address(node)
+            return None if wrong_address is None else _Diagnosis(wrong_address)
+        statuses[node] = answer
+    leaders = [node for node, status in statuses.items() if status.leads]
+    if not fixture.system.has_leader:
+        return None
+    if not leaders:
+        return _Diagnosis(_NO_LEADER)
+    not_following = {node: status.leader for node, status in statuses.items() if status.leader != leaders[0]}
+    if len(leaders) == 1 and not_following:
+        node, reported = next(iter(not_following.items()))
+        hint = f"`NodeStatus.leader` must name the node that leads, here {short_repr(leaders[0])}"
+        return _Diagnosis(f"{node} reports the leader {short_repr(reported)}: {hint}")
+    return None
+
+
+async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None:
+    """Return the node's status, a message if the `status` method is faulty, or None if the node is not ready."""
+    environment, system = fixture.environment, fixture.system
+    if type(system).ask_status is not System.ask_status:  # the system does not use the `status` method
+        return (await fixture.cluster.statuses([node])).get(node)
+    return await environment.call_adapter(query_status, system, environment, node)
+
+
+async def check_command(fixture: Fixture) -> str:
+    """Check that the process started by `command` is still running a few seconds after startup."""
+    environment = fixture.environment
+    while all((running := await environment.on_all(environment.nodes, environment.is_running)).values()):
+        if environment.now_ns() > fixture.ready_ns + _MIN_UPTIME_S * 1e9:
+            return "the process stays in the foreground"
+        await environment.sleep(_POLL_S)
+    node = next(node for node in environment.nodes if not running[node])
+    listeners, last_line = await _find_listeners(fixture, node), await environment.last_log_line(node)
+    output = f"; it last printed: {last_line}" if last_line else ""
+    if code := next((ending.code for ending in await environment.unexpected_exits(node)), 0):
+        port = environment.location(node).port
+        conflict = f", and port {port} is taken by {_format_listeners(listeners)}; stop that, or set another `port`"
+        raise StepFailed(f"the process of {node} exited with code {code}{conflict if listeners else ''}{output}")
+    leftover = f", but {_format_listeners(listeners)} still listens on its port" if listeners else ""
+    raise StepFailed(f"the process of {node} exited{leftover}; {MUST_STAY_IN_FOREGROUND}{output}")
+
+
+def _format_listeners(listeners: Sequence[Listener]) -> str:
+    return _join_names([*dict.fromkeys(map(str, listeners))])
+
+
+def _join_names(names: Sequence[str]) -> str:
+    """Return `n1`, `n1 and n2`, or `n1, n2 and n3`."""
+    return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
+
+
+async def check_kill(fixture: Fixture) -> str:
+    """Kill the last node, check that its port closes, restart it, and check that it still has its data.
+
+    The data is checked only if `read back` has passed. The fixture's clients are closed.
+    """
+    environment, node = fixture.environment, fixture.test.nodes[-1]
+    _require_capability(fixture, Capability.KILL)
+    port_use = await environment.find_port_use(node)
+    if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
+        raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
+    await environment.kill(node)
+    if survivors := _format_listeners(await _find_listeners(fixture, node)):
+        raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
+    await environment.start(node)
+    await _require_recovery(fixture, f"{node} was killed and restarted")
+    fixture.close()  # the connections to the killed node are broken
+    if fixture.last_written is None:
+        return f"{node} was killed and restarted"
+    key, value = fixture.last_written
+    actual = without_version(await _retry_until_served(fixture, lambda: fixture.call(node, "read", key)))
+    if actual != value:
+        loss = f"after {node} was killed and restarted, `read` returned {short_repr(actual)} instead of {value}"
+        raise StepFailed(f"{loss}; store data in `node.data`, and write it before replying")
+    return f"{node} was killed and restarted with its data"
+
+
+async def _require_recovery(fixture: Fixture, fault: str) -> None:
+    """Wait until the cluster is healthy, or raise `StepFailed`. `fault` completes "did not recover after ..."."""
+    limit_s = fixture.system.recovery_timeout_s
+    if problem := await fixture.cluster.wait_healthy(limit_s):
+        hint = f"; if it needs more than {limit_s:g} s, raise {describe_setting('recovery_timeout')}"
+        raise StepFailed(f"the cluster did not recover after {fault}: {problem}{'' if problem.endings else hint}")
+
+
+async def _retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Retry a failing attempt for a while: after a fault, nodes that look healthy may still be electing a leader."""
+    deadline_ns = fixture.environment.now_ns() + int(fixture.system.recovery_timeout_s * 1e9)
+    while fixture.environment.now_ns() < deadline_ns:
+        try:
+            return await attempt()
+        except StepFailed:
+            await fixture.environment.sleep(_POLL_S)
+    return await attempt()
+
+
+async def _find_listeners(fixture: Fixture, node: Node) -> Sequence[Listener]:
+    """Return the processes that listen on the node's port."""
+    return (await fixture.environment.find_port_use(node)).listeners
+
+
+async def check_pause(fixture: Fixture) -> str:
+    """Pause the nodes, check that every process on their ports is stopped, and attempt a write meanwhile.
+
+    In an existing cluster, only the last node is paused and nothing is written. The write is also left out unless the
+    `read back` step has passed.
+    """
+    environment = fixture.environment
+    _require_capability(fixture, Capability.PAUSE)
+    nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes
+    may_write = not environment.is_formed and fixture.last_written is not None
+    writer = await _retry_until_served(fixture, lambda: _open_writer(fixture)) if may_write else None
+    await environment.on_all(nodes, environment.pause)
+    try:
+        observations = await environment.on_all(nodes, environment.observe)
+        for node, observation in observations.items():
+            if not observation.paused:
+                awake = _format_listeners(
+                    [listener for listener in observation.get(PortUse).listeners if not listener.is_stopped]
+                )
+                raise StepFailed(f"{node} was paused, but {awake or 'a part of it'} kept running; {_CHILD_HINT}")
+        if writer is not None:
+            await _check_write_while_paused(fixture, writer)
+    finally:
+        for node in nodes:  # not `on_all`: a simulation that is being aborted cannot wait for other tasks
+            await environment.resume(node)
+        if writer is not None:
+            writer.close()
+    await _require_recovery(fixture, f"pausing {_join_names(nodes)}")
+    return f"{_join_names(nodes)} stopped and resumed"
+
+
+async def _open_writer(fixture: Fixture) -> Client:
+    """Return a new client that has completed a read, and is therefore connected."""
+    limit_s = fixture.test.operation_timeout_s
+    writer = fixture.create_client(fixture.test.nodes[0], limit_s)
+    try:
+        await writer.open()
+        await writer.call("read", fixture.new_key())
+    except (Definite, Indefinite) as error:
+        writer.close()
+        raise StepFailed(f"a new client failed: `read` {fixture.describe_error(error, limit_s)}") from error
+    return writer
+
+
+async def _check_write_while_paused(fixture: Fixture, writer: Client) -> None:
+    """Check that a write to paused nodes ends as indeterminate, not as a success or a definite failure."""
+    try:
+        answer = await writer.call("write", fixture.new_key(), 1)
+    except Indefinite:
+        return
+    except Definite as error:
+        hint = "remove that exception from `definite`, since the node may still apply the write"
+        raise StepFailed(f"`write` failed with {error} while all nodes were paused; {hint}") from error
+    raise StepFailed(f"`write` returned {short_repr(answer)} while all nodes were paused; do not catch errors")
+
+
+def _require_capability(fixture: Fixture, capability: Capability) -> None:
+    """Raise `StepSkipped` unless both the environment and the system support the capability."""
+    if capability not in fixture.environment.capabilities - fixture.system.lacks:
+        raise StepSkipped(f"this fault is not supported on {fixture.environment.name}")
+
+
+async def check_data_directory(fixture: Fixture) -> str:
+    """Fail if a node writes outside its directory, going by its open files and the paths in its configuration.
+
+    Applies only to the environments `local` and `sim`.
+    """
+    environment = fixture.environment
+    if environment.name != LocalEnvironment.name and not environment.is_simulated:
+        raise NotApplicable("each node has its own disk")
+    if path := environment.find_outside_state():
+        raise StepFailed(f"a node writes to {path}, {_SHARED}")
+    for node in environment.nodes:
+        listeners = (await environment.observe(node)).get(PortUse).listeners
+        open_files = [path for listener in listeners if listener.pid for path in _list_writable_files(listener.pid)]
+        for path in [*open_files, *_find_files_written_since(fixture.began_s, _find_configured_paths(fixture, node))]:
+            if not path.startswith((f"{environment.location(node).directory}/", *_NON_DATA_DIRECTORIES)):
+                raise StepFailed(f"{node} writes to {path}, {_SHARED}")
+    return "nodes write only to their own directories"
+
+
+def _list_writable_files(pid: int) -> Iterator[str]:
+    """Yield the files that a process has open for writing."""
+    with suppress(OSError):  # it has ended, or belongs to another user
+        for number in os.listdir(f"/proc/{pid}/fd"):
+            path = os.readlink(f"/proc/{pid}/fd/{number}")
+            flags = re.search(r"^flags:\s*(\d+)", Path(f"/proc/{pid}/fdinfo/{number}").read_text(), re.MULTILINE)
+            if flags and int(flags[1], 8) & os.O_ACCMODE and os.path.isfile(path):
+                yield path
+
+
+def _find_configured_paths(fixture: Fixture, node: Node) -> set[str]:
+    """Return the absolute paths mentioned in the node's commands, environment variables and generated files.
+
+    Only paths below the usual places for data, such as /tmp and /var, are recognised.
+    """
+    nodes = [fixture.environment.location(name) for name in fixture.environment.nodes]
+    location, system = fixture.environment.location(node), fixture.system
+    commands = system.role_commands(location, nodes).values() or [system.command(location, nodes)]
+    texts = [
+        *(word for command in commands for word in command),
+        *system.variables(location, nodes).values(),
+        *system.files(location, nodes).values(),
+    ]
+    return {path for text in texts for path in re.findall(r"(?<![\w./:])/(?:tmp|var|srv|opt|home|data)/[\w./-]+", text)}
+
+
+def _find_files_written_since(began_s: float, paths: set[str]) -> Iterator[str]:
+    """Yield the files at or below these paths that were modified after `began_s`."""
+    for path in sorted(paths):
+        below = (os.path.join(folder, name) for folder, _, names in os.walk(path) for name in names)
+        for file in [path] if os.path.isfile(path) else islice(below, _MAX_FILES_PER_PATH):
+            with suppress(OSError):  # it is gone
+                if os.stat(file).st_mtime > began_s:
+                    yield file

@@ -1,0 +1,57 @@
+"""Load the files that a campaign writes into each run's directory: `job.json` and `row.json`.
+
+This module is separate from `campaign` so that code that only reads runs does not import the plan models, which are
+slow to import.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+
+from splitbrain.harness import untrusted
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.legacy import is_legacy_record, upgrade_cell, upgrade_text
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.test import MAX_SEED
+from splitbrain.harness.untrusted import WORD, Count, Timestamp
+from splitbrain.harness.version import VERSION
+
+NameOrNone = Annotated[str, msgspec.Meta(pattern=rf"\A\Z|{WORD}")]
+Seed = Annotated[int, msgspec.Meta(ge=-MAX_SEED, le=MAX_SEED)]
+
+
+class Assignment(msgspec.Struct, frozen=True, kw_only=True):
+    """The job and the attempt that a run's directory was created for."""
+
+    campaign: NameOrNone
+    job: NameOrNone
+    cell: Cell
+    seed: Seed
+    attempt: Count
+    began: Timestamp
+    version: str = VERSION
+
+
+def load_assignment(run: Path) -> Assignment:
+    """Return the content of `job.json`, with legacy names upgraded. Raises `BadRecord`."""
+    path = run / "job.json"
+    content = untrusted.read(path)
+    assignment = untrusted.decode(path, content, Assignment)
+    return (
+        msgspec.structs.replace(assignment, cell=upgrade_cell(assignment.cell))
+        if is_legacy_record(content)
+        else assignment
+    )
+
+
+def load_row(run: Path) -> Row:
+    """Return `row.json`, with `run` taken from the directory and legacy names upgraded. Raises `BadRecord`."""
+    path = run / "row.json"
+    content = untrusted.read(path)
+    row = msgspec.structs.replace(untrusted.decode(path, content, Row), run=f"{run.parent.name}/{run.name}")
+    if not is_legacy_record(content):
+        return row
+    return msgspec.structs.replace(row, cell=upgrade_cell(row.cell), command=upgrade_text(row.command))

@@ -1,0 +1,69 @@
+"""Cells and jobs. A cell is one combination of the values of a plan's axes, and a job is a cell with a seed.
+
+`campaign.plan.expand` computes the cells and jobs of a plan.
+"""
+
+from __future__ import annotations
+
+import shlex
+from typing import Literal
+
+import msgspec
+
+from splitbrain.harness import options
+from splitbrain.harness.options import OPTIONAL_SETTINGS, OPTIONS, Settings, declare, format_value, is_omitted
+from splitbrain.harness.systems.timeouts import Timeouts
+from splitbrain.harness.untrusted import Integer
+
+
+class Cell(Settings, frozen=True, kw_only=True, order=True):
+    """One combination of a plan's axes. None leaves an option at the default of `splitbrain run`."""
+
+    env: str
+    nodes: Integer | None = None
+    workload: str | None = None
+    nemesis: str | None = None
+    concurrency: str | None = None
+    rate: float | Literal["mixed"] | None = None
+    interval: float | None = None
+    time_limit: float | None = None
+    declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
+
+    def to_arguments(self) -> list[str]:
+        """Return the command-line arguments that make `splitbrain run` run this cell."""
+        return options.to_arguments(msgspec.structs.asdict(self))
+
+    def __str__(self) -> str:
+        """Return the cell in one line: `sim nodes=5 nemesis=partition,kill`."""
+        values = {name: getattr(self, name) for name in OPTIONS if name != "env"}
+        settings = [f"{name}={format_value(value)}" for name, value in values.items() if not is_omitted(name, value)]
+        return " ".join([self.env, *settings])
+
+
+class Job(msgspec.Struct, frozen=True):
+    """A planned run: a cell, its index in the campaign (`number`), and a seed. `key` is unique in the campaign."""
+
+    number: int
+    cell: Cell
+    seed: int
+
+    @property
+    def key(self) -> str:
+        """The job's number and seed, such as `003-17`, which name its run directory."""
+        return f"{self.number:03d}-{self.seed}"
+
+
+def parse_run_command(command: str) -> tuple[Cell, int] | None:
+    """Return the cell and seed of a `splitbrain run` command line; None if it does not name them."""
+    flags = {option.flag: name for name, option in OPTIONS.items()}
+    values: dict[str, object] = {}
+    try:
+        arguments = iter(shlex.split(command)[2:])
+        for flag in arguments:
+            name = flags.get(flag, flag)
+            values[name] = True if name in OPTIONS and OPTIONS[name].kind is bool else next(arguments)
+        values["rate"] = options.parse_number_or_word(values.get("rate"))
+        seed = msgspec.convert(values.pop("--seed"), Integer, strict=False)
+        return msgspec.convert(values, Cell, strict=False), seed
+    except (ValueError, KeyError, StopIteration):  # msgspec raises a ValueError
+        return None

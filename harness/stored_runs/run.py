@@ -1,0 +1,286 @@
+"""Read a saved run from its directory, whichever version of splitbrain wrote it.
+
+This module tolerates missing and unknown fields in `results.json` and `test.json`, since the files outlive the code
+that wrote them. It treats the files as untrusted, since a store may come from anywhere. Replays need the exact test, so
+`replay.artefact` decodes the same files strictly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Literal, TypeVar
+
+import msgspec
+
+from splitbrain.checkers import formats
+from splitbrain.checkers.formats.files import open_binary
+from splitbrain.checkers.history import Event
+from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness import untrusted
+from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.errors import OUT_OF_MEMORY
+from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.options import RANDOM_TUNING, Settings, declare
+from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
+from splitbrain.harness.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
+from splitbrain.harness.stored_runs.legacy import CURRENT_WORKLOAD, LEGACY_WORKLOAD, Spellings, upgrade_text
+from splitbrain.harness.stored_runs.row import Outcome
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.builtin import values
+from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer
+
+T = TypeVar("T")
+
+RecordFile = Annotated[
+    str, msgspec.Meta(pattern=r"\A(?:[A-Za-z0-9][A-Za-z0-9_.+-]{0,127}/)?(?:history|trace)\.jsonl\Z")
+]
+"""The path of a history or trace, relative to the run directory."""
+
+MAX_HISTORY_BYTES = 1 << 30
+"""The largest history that is read for reports and statistics. A million operations take about 200 MB."""
+
+_SETTING_FIELDS = {field.name: (field.type, field.default) for field in msgspec.structs.fields(Settings)}
+
+
+class _Isolation(msgspec.Struct, frozen=True):
+    level: str
+
+
+class _Failure(msgspec.Struct, frozen=True):
+    reason: str = ""
+    detail: str = ""
+    violation: object = None
+
+    @property
+    def identity(self) -> Identity | None:
+        """The rule and shape of the violation; None in the results of old versions."""
+        return None if self.violation is None else convert_or_none(self.violation, Identity)
+
+
+class _Check(_Failure, frozen=True, kw_only=True):
+    verdict: Verdict
+    isolation: _Isolation | None = None
+    others: Sequence[_Failure] = ()
+    is_complete: bool = False
+    legacy: Identity | None = None
+
+
+class SavedResults(msgspec.Struct, frozen=True):
+    """The fields of `results.json` that have the same meaning in every version."""
+
+    verdict: Verdict
+    reason: str
+    checks: Mapping[str, _Check] = {}
+    operations: Mapping[str, Count] = {}
+    faults: object = None
+    leader_changes: Count | None = None
+    seed: Integer | None = None
+    version: str = ""
+    system_version: str = ""
+    lines: Mapping[RecordFile, Count] = {}
+    command: Command = ""
+    origin: Origin | None = None
+    began_ns: Integer | None = None
+    spellings: Spellings = Spellings()
+    is_out_of_memory: bool | None = None
+    """None in results that were written before this field existed."""
+    versions: Mapping[str, str] = {}
+    is_repeatable: bool | None = None
+    """None unless the run is a failure of a simulated program, and was run a second time."""
+
+    @property
+    def contradiction(self) -> str | None:
+        """A description of how the run's verdict contradicts its checks, or None if they agree."""
+        merged = merge(check.verdict for check in self.checks.values()) if self.checks else self.verdict
+        return None if merged is self.verdict else f"it is {self.verdict}, but its checks are {merged}"
+
+    @property
+    def outcome(self) -> Outcome:
+        """The verdict; `inconclusive` if it is unknown only because a fault had no effect."""
+        if self.verdict is not Verdict.UNKNOWN:
+            return Outcome(self.verdict.value)
+        unproven = [name for name, check in self.checks.items() if check.verdict is Verdict.UNKNOWN]
+        return Outcome.INCONCLUSIVE if unproven == ["nemesis"] else Outcome.UNKNOWN
+
+    @property
+    def ending(self) -> tuple[Outcome, str]:
+        """The outcome, and how the run ended. A run whose checker ran out of memory counts as a crash."""
+        is_out_of_memory = self.is_out_of_memory
+        if is_out_of_memory is None:  # older results record this only in the reason
+            is_out_of_memory = self.reason.startswith(OUT_OF_MEMORY)
+        if is_out_of_memory and self.verdict is Verdict.UNKNOWN:
+            return Outcome.CRASH, OUT_OF_MEMORY
+        return self.outcome, "ended"
+
+    @property
+    def further_failures(self) -> list[_Failure]:
+        """All failures after the first, check by check. The detail of `invariants` already lists all of its own."""
+        return [
+            failure
+            for name, check in self._failed_checks
+            for failure in (check, *(() if name == "invariants" else check.others))
+        ][1:]
+
+    @property
+    def signatures(self) -> tuple[Signature, ...]:
+        """The signatures of all violations, check by check."""
+        return tuple(signature for name, check in self._failed_checks for signature in all_signatures(name, check))
+
+    @property
+    def legacy_signatures(self) -> tuple[Signature, ...]:
+        """The legacy signature of each failed check; none if an earlier release wrote these results."""
+        return tuple(legacy_signature(name, check) for name, check in self._failed_checks if check.legacy)
+
+    @property
+    def is_fully_checked(self) -> bool:
+        """Whether the run would be valid without the violations that it lists."""
+        return bool(self.checks) and all(
+            check.verdict is not Verdict.UNKNOWN and check.is_complete for check in self.checks.values()
+        )
+
+    def with_failure_first(self, signature: Signature | None) -> SavedResults:
+        """Return the results with the violation of that signature as the first of its check, if there is one."""
+        for name, check in self._failed_checks:
+            for index, other in enumerate(check.others):
+                if signature_of(name, other) == signature:
+                    others = [_Failure(check.reason, check.detail, check.violation), *check.others]
+                    del others[index + 1]
+                    focused = msgspec.structs.replace(check, **msgspec.structs.asdict(other), others=others)
+                    return msgspec.structs.replace(self, reason=other.reason, checks={**self.checks, name: focused})
+        return self
+
+    @property
+    def _failed_checks(self) -> list[tuple[str, _Check]]:
+        return [(name, check) for name, check in self.checks.items() if check.verdict is Verdict.INVALID]
+
+    @property
+    def fault_rows(self) -> list[FaultRow]:
+        """The faults, except those that another version stored in a different format."""
+        stored = self.faults if isinstance(self.faults, list) else []
+        rows = (convert_or_none(row, FaultRow) for row in stored)
+        return [row for row in rows if row is not None]
+
+    def find_truncated_file(self, run: Path) -> str | None:
+        """Describe the first file that is missing or not as long as the results say; None if all are complete."""
+        for name, count in self.lines.items():
+            if problem := _check_count(run / name, name, count, "lines", b"\n"):
+                return problem
+        total = self.operations.get("total", 0)
+        return _check_count(run / HISTORY, HISTORY, total, "operations", b'"type":"invoke"') if total else None
+
+    def proven_faults(self) -> dict[str, int]:
+        """Return the number of proven faults of each kind, not counting those around which nothing was answered."""
+        counts = dict.fromkeys((row.fault for row in self.fault_rows), 0)
+        for row in self.fault_rows:
+            counts[row.fault] += row.proved and not row.unanswered
+        return counts
+
+
+class SavedTest(msgspec.Struct, frozen=True):
+    """The fields of `test.json` that have the same meaning in every version."""
+
+    environment: str = "unknown"
+    system: str = ""
+    workload: str = ""
+    mutant: str | None = None
+    tuning: str | None = None
+    consistency: Literal["eventual"] | None = None
+    hosts: str | None = None
+    declare(vars(), {name: _SETTING_FIELDS[name] for name in SENSITIVE_SETTINGS})
+    nodes: object = None
+    operations: object = None
+    concurrency: Integer | None = None
+    seed: Integer | None = None
+    version: str = ""
+
+    @property
+    def node_count(self) -> int:
+        """The number of nodes; 0 if it is not known."""
+        return len(self.nodes) if isinstance(self.nodes, list) else 0
+
+
+def read_results(directory: Path) -> SavedResults | None:
+    """Return `results.json`; None if it is absent or invalid."""
+    try:
+        return load_results(directory)
+    except BadRecord:
+        return None
+
+
+def load_results(directory: Path) -> SavedResults:
+    """Return `results.json`, with a legacy workload name in its command upgraded. Raises `BadRecord`."""
+    results = untrusted.load(directory / RESULTS, SavedResults)
+    command = upgrade_text(results.command)
+    if command == results.command or _read_test_as_saved(directory).system:
+        return results
+    return msgspec.structs.replace(results, command=command)
+
+
+def read_test(directory: Path) -> SavedTest:
+    """Return `test.json`, with a legacy workload name upgraded; an empty test if it is absent or invalid."""
+    test = _read_test_as_saved(directory)
+    return (
+        msgspec.structs.replace(test, workload=CURRENT_WORKLOAD)
+        if test.workload == LEGACY_WORKLOAD and not test.system
+        else test
+    )
+
+
+def _read_test_as_saved(directory: Path) -> SavedTest:
+    """Return `test.json` without upgrading legacy names; an empty test if the file is absent or invalid."""
+    return read_json(directory / DEFINITION, SavedTest) or SavedTest()
+
+
+def read_json(path: Path, kind: type[T]) -> T | None:
+    """Decode a JSON file as the given type. Return None if the file is missing or invalid."""
+    try:
+        return untrusted.load(path, kind)
+    except BadRecord:
+        return None
+
+
+def convert_or_none(value: object, kind: type[T]) -> T | None:
+    """Convert a JSON value to the given type. Return None if it does not match."""
+    try:
+        return msgspec.convert(value, kind)
+    except msgspec.ValidationError:
+        return None
+
+
+def read_events(path: Path) -> list[Event] | None:
+    """Return the events of a history, without a truncated last line. None if it is absent, malformed or too large."""
+    try:
+        untrusted.require_file(path)
+        if path.stat().st_size > MAX_HISTORY_BYTES:
+            return None
+        with open_binary(path) as lines:
+            return [event for _, event in formats.jsonl.parse_events(lines, str(path), "drop")]
+    except (OSError, ValueError, BadRecord):
+        return None
+
+
+def _check_count(path: Path, name: str, count: int, unit: str, marker: bytes) -> str | None:
+    """Return an error message unless the file contains `marker` exactly `count` times."""
+    try:
+        untrusted.require_file(path)
+    except BadRecord as error:
+        return f"{name}: {error.reason}"
+    actual = count_occurrences(path, marker)
+    return None if actual == count else f"{name} has {actual} of {count} {unit}"
+
+
+def read_isolation_level(directory: Path) -> str | None:
+    """Return the level in the run's results or, if they have none, the level that its built-in system promises.
+
+    Never imports user code that the run refers to. Raises `UsageError` for settings that the system does not have.
+    """
+    results, test = read_results(directory), read_test(directory)
+    for check in results.checks.values() if results else ():
+        if check.isolation is not None:
+            return check.isolation.level
+    if test.workload not in values.WORKLOADS or test.system not in SYSTEMS:
+        return None
+    system = SYSTEMS[test.system]
+    return system.isolation_with(system.parse_tuning(None if test.tuning == RANDOM_TUNING else test.tuning))

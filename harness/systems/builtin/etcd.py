@@ -1,0 +1,187 @@
+"""The system `etcd`: each key is a register, and reads may be linearizable or serializable.
+
+Clients speak etcd's JSON gateway (https://etcd.io/docs/v3.4/dev-guide/api_grpc_gateway/), which needs no package.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from http.client import HTTPConnection
+from typing import ClassVar, TypeVar
+
+from msgspec import Struct, field, json
+
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.builtin import cas_objects, values
+from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
+from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+
+_ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
+
+T = TypeVar("T")
+
+
+class Etcd(System):
+    """The system `etcd`. A serializable read is answered by the node itself, which may be behind.
+
+    With `sync=no`, etcd never syncs its files, so a power failure loses acknowledged writes.
+    """
+
+    about = "the key-value store of Kubernetes"
+    workloads: ClassVar[Sequence[str]] = (
+        "cas-register",
+        "register",
+        *cas_objects.WORKLOADS,
+        *values.WORKLOADS,
+    )
+    versions = COUNTED
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {
+        "reads": ("linearizable", "serializable"),
+        "isolation": tuple(_ISOLATION_LEVELS),
+        "sync": ("yes", "no"),
+    }
+    packages: ClassVar[Sequence[str]] = ("etcd-server",)
+    has_leader = True
+    election = b"became leader at term"
+
+    @classmethod
+    def promised_isolation(cls, setting: str | None) -> str:
+        return _ISOLATION_LEVELS[str(setting)]
+
+    def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
+        clients, peers = f"http://{node.address}:{node.port}", f"http://{node.address}:{node.peer_port}"
+        cluster = ",".join(f"{peer.name}=http://{peer.address}:{peer.peer_port}" for peer in nodes)
+        return [
+            *("etcd", "--name", node.name, "--data-dir", node.data, "--initial-cluster", cluster),
+            *("--listen-client-urls", clients, "--advertise-client-urls", clients),
+            *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
+            *(["--unsafe-no-fsync"] if self.tuning.get("sync") == "no" else []),
+        ]
+
+    def variables(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
+        return {"ETCD_UNSUPPORTED_ARCH": "arm64"}  # etcd before 3.5 does not start on arm64 without this
+
+    def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus:
+        client = EtcdClient(node, timeout_s=choose_socket_timeout_s(self))
+        names = {member.id: member.name for member in client.post("cluster/member/list", _Members).members}
+        status = client.post("maintenance/status", _Status)
+        client.close()
+        leader = names.get(status.leader)
+        return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index)
+
+    def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> EtcdClient:
+        guards_reads = self.tuning.get("isolation") != "snapshot-isolation"
+        return EtcdClient(
+            node,
+            serializable=self.tuning["reads"] == "serializable",
+            guards_reads=guards_reads,
+            timeout_s=choose_socket_timeout_s(self),
+        )
+
+
+class EtcdClient:
+    """A client of one node. No key is ever deleted, so the version that etcd counts for it is that of the register."""
+
+    def __init__(
+        self,
+        node: NodeLocation,
+        *,
+        serializable: bool = False,
+        guards_reads: bool = True,
+        timeout_s: float = SOCKET_TIMEOUT_S,
+    ) -> None:
+        self._connection = HTTPConnection(node.address, node.port, timeout=timeout_s)
+        self._connection.connect()
+        self._serializable = serializable
+        self._guards_reads = guards_reads
+
+    def read(self, key: object) -> Versioned:
+        """Return the key's value and version; null at version 0 if it was never written."""
+        return self.post("kv/range", _Range, key=json.encode(key), serializable=self._serializable).register
+
+    def write(self, key: object, value: object) -> Versioned | Mismatch:
+        """Write the value unconditionally, and return it with its new version."""
+        return self._update(key, value)
+
+    def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
+        """Write `new` if the key holds `old` (None: unwritten). Return the new register, or a `Mismatch`."""
+        unwritten, same = {"target": "VERSION", "version": 0}, {"target": "VALUE", "value": json.encode(old)}
+        return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
+
+    def transact(self, steps: values.Steps) -> values.Steps | bool:
+        """Read all keys atomically, then write unless a guarded key has changed.
+
+        Written keys are always guarded, and keys that are only read if `guards_reads` is set. Return the steps with
+        their results, or False if a guarded key has changed.
+        """
+        names = {key: json.encode(key) for _, key, _ in steps}
+        reads = [{"request_range": {"key": name, "serializable": self._serializable}} for name in names.values()]
+        answers = self.post("kv/txn", _Transaction, success=reads).responses
+        registers = {key: answer.response_range.register for key, answer in zip(names, answers, strict=True)}
+        completed, changed = values.apply_steps(steps, {key: register.value for key, register in registers.items()})
+        if not changed:
+            return completed
+        guarded = names if self._guards_reads else changed
+        guards = [{"key": names[key], "target": "VERSION", "version": registers[key].version} for key in guarded]
+        writes = [{"request_put": {"key": names[key], "value": json.encode(new)}} for key, new in changed.items()]
+        return self.post("kv/txn", _Transaction, compare=guards, success=writes).succeeded and completed
+
+    def _update(self, key: object, value: object, *conditions: Mapping[str, object]) -> Versioned | Mismatch:
+        """Write the value if the conditions hold, and read the register in the same transaction."""
+        write = {"request_put": {"key": json.encode(key), "value": json.encode(value)}}
+        read = {"request_range": {"key": json.encode(key)}}
+        response = self.post("kv/txn", _Transaction, compare=conditions, success=[write, read], failure=[read])
+        register = response.responses[-1].response_range.register
+        return register if response.succeeded else Mismatch(*register)
+
+    def post(self, method: str, answer: type[T], **request: object) -> T:
+        """Send a request to the JSON gateway and decode the response. After an error, the outcome is indeterminate."""
+        self._connection.request("POST", f"/v3/{method}", json.encode(request))
+        response = self._connection.getresponse()
+        text = response.read()
+        if response.status != 200:
+            raise OSError(text.decode())
+        return json.decode(text, type=answer, strict=False)
+
+    def close(self) -> None:
+        self._connection.close()
+
+
+class _Entry(Struct):
+    version: int
+    value: bytes = b""  # the gateway omits an empty value
+
+
+class _Range(Struct):
+    kvs: list[_Entry] = []
+
+    @property
+    def register(self) -> Versioned:
+        """The register that was asked for: null, at version 0, if it was never written."""
+        return Versioned(decode_stored(self.kvs[0].value), self.kvs[0].version) if self.kvs else Versioned(None, 0)
+
+
+class _Response(Struct):
+    response_range: _Range = field(default_factory=_Range)
+
+
+class _Transaction(Struct):
+    responses: list[_Response] = []
+    succeeded: bool = False
+
+
+class _Member(Struct):
+    id: int = field(name="ID")
+    name: str = ""
+
+
+class _Members(Struct):
+    members: list[_Member]
+
+
+class _Status(Struct, rename="camel"):
+    raft_term: int
+    raft_index: int
+    leader: int = 0

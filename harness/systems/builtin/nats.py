@@ -1,0 +1,255 @@
+"""The adapter for NATS: each register is a key in a JetStream bucket that is replicated on every node.
+
+For the workload `log` there is a plain stream instead. Each log is a subject, and offsets are sequence numbers.
+
+The leader of the bucket or stream serves reads. With `reads=direct`, any replica may serve them, and may be stale.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, ClassVar
+from urllib.request import ProxyHandler, build_opener
+
+from msgspec import Struct, json
+
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.builtin import cas_objects
+from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.client import Definite, Mismatch
+from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+
+if TYPE_CHECKING:
+    from nats.aio.client import Client as Connection
+    from nats.js import JetStreamContext
+    from nats.js.api import RawStreamMsg
+    from nats.js.kv import KeyValue
+
+_DIRECT_READ_SHARE = 0.04
+"""The share of the socket timeout that a direct read gets. It goes to any replica, even a partitioned one, so it is
+better to give up early and try another.
+"""
+_BUCKET = "registers"
+_STREAM, _SUBJECT_PREFIX = f"KV_{_BUCKET}", f"$KV.{_BUCKET}."
+_LOG_STREAM, _LOG_PREFIX = "logs", "logs."
+_MAX_POLLED_RECORDS = 16
+"""Each takes a request, and a poll must end within the timeout of an operation."""
+_NO_MESSAGE_FOUND = 10037
+"""JetStream's error code for a key that was never written. Others, such as "stream not found", have status 404 too."""
+_MAX_REPLICAS = 5
+"""JetStream's limit."""
+
+_CONFIGURATION = """
+server_name: {node.name}
+listen: "0.0.0.0:{node.port}"
+http: "0.0.0.0:{monitor}"
+jetstream {{ store_dir: "{node.data}" }}
+"""
+_CLUSTER = """
+cluster {{ name: registers, listen: "0.0.0.0:{node.peer_port}", routes: [{routes}] }}
+"""
+
+
+class Nats(System):
+    """The system `nats`."""
+
+    about = "buckets and streams of NATS JetStream"
+    workloads: ClassVar[Sequence[str]] = ("register", "cas-register", *cas_objects.WORKLOADS)
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("leader", "direct")}
+    packages: ClassVar[Sequence[str]] = ("nats-server",)
+    libraries: ClassVar[Sequence[str]] = ("nats",)
+    has_leader = True
+    election = b"JetStream cluster new stream leader for"
+
+    def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
+        """Return `nats.conf`. Raises `UsageError` if there are more nodes than a bucket can have replicas."""
+        if len(nodes) > _MAX_REPLICAS:
+            raise UsageError(f"--system nats: a bucket has at most {_MAX_REPLICAS} copies: --nodes {_MAX_REPLICAS}")
+        text = _CONFIGURATION.format(node=node, monitor=_monitoring_port(node))
+        if len(nodes) > 1:
+            routes = ", ".join(f'"nats://{peer.address}:{peer.peer_port}"' for peer in nodes if peer != node)
+            text += _CLUSTER.format(node=node, routes=routes)
+        return {"nats.conf": text}
+
+    def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
+        return ["nats-server", "-c", "nats.conf"]
+
+    def form(self, nodes: Sequence[NodeLocation]) -> None:
+        """Create the one stream that the workload needs, so that faults that target the leader hit its leader."""
+        is_direct, has_logs = self.tuning["reads"] == "direct", "poll" in self.workload_calls
+        asyncio.run(_create_stream(nodes, choose_socket_timeout_s(self), direct=is_direct, has_logs=has_logs))
+
+    def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
+        """Return the stream's leader as this node knows it, and the last sequence number that the node has."""
+        with _OPENER.open(
+            f"http://{node.address}:{_monitoring_port(node)}/jsz?streams=true", timeout=choose_socket_timeout_s(self)
+        ) as answer:
+            accounts = json.decode(answer.read(), type=_JetStream).account_details
+        for stream in (stream for account in accounts for stream in account.stream_detail):
+            leader = stream.cluster.leader if len(nodes) > 1 else node.name
+            return NodeStatus(leader == node.name, leader=leader or None, last=stream.state.last_seq)
+        return None
+
+    def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NatsClient:
+        return NatsClient(node, direct=self.tuning["reads"] == "direct", timeout_s=choose_socket_timeout_s(self))
+
+
+_OPENER = build_opener(ProxyHandler({}))
+
+
+def _monitoring_port(node: NodeLocation) -> int:
+    """Return the port of the node's HTTP monitoring endpoint."""
+    return node.peer_port + 1
+
+
+async def _connect(node: NodeLocation, timeout_s: float) -> Connection:
+    """Open a connection to one node, without reconnection."""
+    import nats
+
+    async def ignore(error: Exception) -> None:
+        """The call that fails raises the same error."""
+
+    address = f"nats://{node.address}:{node.port}"
+    return await nats.connect(address, connect_timeout=math.ceil(timeout_s), allow_reconnect=False, error_cb=ignore)
+
+
+async def _create_stream(nodes: Sequence[NodeLocation], timeout_s: float, *, direct: bool, has_logs: bool) -> None:
+    """Create the stream of logs or the key-value bucket, with a replica on every node. `direct` enables direct gets."""
+    from nats.js.api import KeyValueConfig
+
+    connection = await _connect(nodes[0], timeout_s)
+    try:
+        stream = connection.jetstream(timeout=timeout_s)
+        if has_logs:
+            subjects = [f"{_LOG_PREFIX}*"]
+            await stream.add_stream(name=_LOG_STREAM, subjects=subjects, num_replicas=len(nodes), allow_direct=direct)
+        else:
+            await stream.create_key_value(KeyValueConfig(_BUCKET, replicas=len(nodes), direct=direct))
+    finally:
+        await connection.close()
+
+
+class NatsClient:
+    """A client of one node, which hands requests on to the leader."""
+
+    def __init__(self, node: NodeLocation, *, direct: bool, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
+        self._node = node
+        self._timeout_s = timeout_s
+        self._direct = direct
+        self._connection: Connection | None = None
+        self._jetstream: JetStreamContext | None = None
+
+    async def read(self, key: object) -> object:
+        """Return the key's decoded value, or None if it was never written."""
+        return decode_stored((await self._find(key))[0])
+
+    async def write(self, key: object, value: object) -> None:
+        await (await self._open_bucket()).put(str(key), json.encode(value))
+
+    async def cas(self, key: object, old: object, new: object) -> Mismatch | bool:
+        """Return True once `old` is replaced, or a `Mismatch`. Raises `Definite` after too many conflicts."""
+        from nats.js.errors import KeyWrongLastSequenceError
+
+        bucket = await self._open_bucket()
+        for _ in range(cas_objects.MAX_CAS_ATTEMPTS):
+            raw, revision = await self._find(key)
+            if raw != json.encode(old):
+                return Mismatch(decode_stored(raw))
+            try:
+                await bucket.update(str(key), json.encode(new), last=revision)
+            except KeyWrongLastSequenceError:
+                continue
+            return True
+        raise Definite(cas_objects.CONTENDED)
+
+    async def append(self, key: object, value: object) -> int:
+        """Publish the value to the log's subject, and return its sequence number in the stream."""
+        return (await (await self._open()).publish(f"{_LOG_PREFIX}{key}", json.encode(value))).seq
+
+    async def poll(self, key: object, offset: int) -> list[tuple[int, object]]:
+        """Return the log's next few messages from that sequence number on, each with its own."""
+        records: list[tuple[int, object]] = []
+        while len(records) < _MAX_POLLED_RECORDS:
+            if (message := await self._get_message(_LOG_STREAM, f"{_LOG_PREFIX}{key}", max(offset, 1))) is None:
+                break
+            records.append((message.seq or 0, decode_stored(message.data or b"")))
+            offset = records[-1][0] + 1
+        return records
+
+    async def _find(self, key: object) -> tuple[bytes, int]:
+        """Return the encoded value of a key and the bucket revision that wrote it; null and 0 if it was never written.
+
+        This reads the bucket's stream, because `KeyValue.get` reports every error with status 404 as a missing key.
+        """
+        message = await self._get_message(_STREAM, f"{_SUBJECT_PREFIX}{key}")
+        return (b"null", 0) if message is None else (message.data or b"", message.seq or 0)
+
+    async def _get_message(self, stream: str, subject: str, first: int | None = None) -> RawStreamMsg | None:
+        """Return the subject's last message, or its next one from the sequence number `first`; None if there is none.
+
+        Raises `Definite` on a timeout, another "not found" error, or a reply for another subject.
+        """
+        from nats.js.errors import NotFoundError
+
+        jetstream = await self._open()
+        try:
+            async with asyncio.timeout(self._timeout_s * _DIRECT_READ_SHARE if self._direct else None):
+                message = await jetstream.get_msg(stream, first, subject, direct=self._direct, next=first is not None)
+        except TimeoutError as error:
+            raise Definite("no copy answered") from error
+        except NotFoundError as error:
+            # The reply to a direct read has no error code, but only a server that has the stream sends one.
+            if self._direct or error.err_code == _NO_MESSAGE_FOUND:
+                return None
+            raise Definite(str(error.description)) from error
+        if message.subject != subject:
+            raise Definite("the reply is for another key")
+        return message
+
+    async def _open_bucket(self) -> KeyValue:
+        """Return a handle for the bucket, without looking it up.
+
+        Only the bucket's leader answers a lookup, so the clients of a partitioned node would be idle.
+        """
+        from nats.js.kv import KeyValue
+
+        return KeyValue(_BUCKET, _STREAM, _SUBJECT_PREFIX, await self._open(), self._direct)
+
+    async def _open(self) -> JetStreamContext:
+        """Connect on first use. A failure raises `Definite`: without a connection, no operation can have begun."""
+        if self._jetstream is None:
+            try:
+                self._connection = await _connect(self._node, self._timeout_s)
+            except Exception as error:
+                raise Definite(f"not connected: {error!r}") from error
+            self._jetstream = self._connection.jetstream(timeout=self._timeout_s)
+        return self._jetstream
+
+    async def close(self) -> None:
+        if self._connection is not None:
+            await self._connection.close()
+
+
+class _State(Struct):
+    last_seq: int = 0
+
+
+class _Group(Struct, frozen=True):
+    leader: str = ""
+
+
+class _Stream(Struct):
+    state: _State
+    cluster: _Group = _Group()
+
+
+class _Account(Struct):
+    stream_detail: list[_Stream] = []
+
+
+class _JetStream(Struct):
+    account_details: list[_Account] = []

@@ -1,0 +1,238 @@
+"""The system `postgresql`: a primary with streaming standbys, which serve reads and may be behind.
+
+There is no failover. Clients speak just enough of PostgreSQL's protocol to need no driver.
+
+With `sync=no`, a commit is acknowledged before its WAL is synced. A crash may then lose the latest commits, but it
+does not corrupt the database, since `fsync` stays on.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Mapping, Sequence
+from typing import ClassVar
+
+from msgspec import json
+
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.builtin import cas_objects, values
+from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.client import COUNTED, Versioned
+from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+
+_ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
+_ISOLATION_LEVELS = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time
+    "serializable": "strict-serializable",
+    "repeatable-read": "strong-snapshot-isolation",
+    "read-committed": "read-committed",
+}
+_CONFLICTS = ("could not serialize access", "deadlock detected")
+
+_START = """
+set -e
+newest=$(printf '%s\\n' /usr/lib/postgresql/*/bin/postgres | sort -V | tail -n 1)
+PATH=${newest%/*}:$PATH
+# PostgreSQL refuses to run as root. Where the kernel allows that, we become another user in a namespace of our own.
+# It must be one with an account, since initdb looks up its name.
+become="unshare --user --ipc --map-user=$(id -u postgres 2>/dev/null || id -u nobody)"
+if ! $become true 2>/dev/null; then
+    # libfaketime, if it is loaded, shares memory with the programs that are started, and another user has no access.
+    become="env -u FAKETIME_SHARED -u LD_PRELOAD setpriv --reuid=postgres --regid=postgres --clear-groups"
+    become="$become env LD_PRELOAD=${LD_PRELOAD:-}"; chown -R postgres .
+fi
+if [ ! -e data/PG_VERSION ]; then
+    chmod 700 data
+    COPY
+fi
+# A power failure during a start can leave an empty lock file, which PostgreSQL asks its operator to remove.
+[ -s data/postmaster.pid ] || rm -f data/postmaster.pid
+exec $become postgres -D data -p PORT -h '*' -k '' -c dynamic_shared_memory_type=mmap -c wal_keep_size=1GB OPTIONS
+"""
+
+_INITIALIZE = """$become initdb -D data -U postgres --locale=C --no-sync
+    echo 'host all,replication all all trust' >>data/pg_hba.conf"""
+
+_COPY = """copy="$become pg_basebackup -D data -U postgres -h {0.address} -p {0.port} -c fast -R --no-sync"
+    until $copy; do sleep 0.1; done"""
+
+
+class PostgresError(Exception):
+    """An error response from PostgreSQL, which has rolled the statement back."""
+
+
+class PostgreSQL(System):
+    """The system `postgresql`. The first node is the primary."""
+
+    about = "a primary with streaming standbys"
+    workloads: ClassVar[Sequence[str]] = (
+        "cas-register",
+        "register",
+        *cas_objects.WORKLOADS,
+        *values.WORKLOADS,
+    )
+    versions = COUNTED
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {
+        "reads": ("primary", "standby"),
+        "isolation": tuple(_ISOLATION_LEVELS),
+        "sync": ("yes", "no"),
+    }
+    packages: ClassVar[Sequence[str]] = ("postgresql",)
+    has_leader = True
+    definite = (PostgresError, ConnectionRefusedError)
+
+    @classmethod
+    def promised_isolation(cls, setting: str | None) -> str:
+        return _ISOLATION_LEVELS[str(setting)]
+
+    def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
+        copy = _INITIALIZE if node == nodes[0] else _COPY.format(nodes[0])
+        options = "-c synchronous_commit=off" if self.tuning.get("sync") == "no" else ""
+        return {"start.sh": _START.replace("COPY", copy).replace("PORT", str(node.port)).replace("OPTIONS", options)}
+
+    def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
+        return ["sh", "start.sh"]
+
+    def form(self, nodes: Sequence[NodeLocation]) -> None:
+        session = Session(nodes[0], choose_socket_timeout_s(self))
+        session.query("CREATE TABLE IF NOT EXISTS registers (key text PRIMARY KEY, value text, version int DEFAULT 1)")
+        session.close()
+
+    def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
+        """Return the node's role, with the first node as leader; None for a standby that has no WAL receiver."""
+        session = Session(node, choose_socket_timeout_s(self))
+        roles = session.query(_ROLE_QUERY)
+        session.close()
+        return NodeStatus(leads=[b"primary"] in roles, leader=nodes[0].name) if roles else None
+
+    def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> PostgresClient:
+        reads_from = node if self.tuning["reads"] == "standby" else nodes[0]
+        return PostgresClient(
+            nodes[0], reads_from, str(self.tuning.get("isolation", "serializable")), choose_socket_timeout_s(self)
+        )
+
+
+class PostgresClient:
+    """A client that writes to one node and reads from another."""
+
+    def __init__(
+        self,
+        writes_to: NodeLocation,
+        reads_from: NodeLocation,
+        isolation: str = "serializable",
+        timeout_s: float = SOCKET_TIMEOUT_S,
+    ) -> None:
+        """Connect to both nodes. A standby refuses `serializable`, so it gets `repeatable read` instead."""
+        self._writes = Session(writes_to, timeout_s)
+        self._reads = Session(reads_from, timeout_s)
+        self._level = isolation.replace("-", " ")
+        is_refused = reads_from != writes_to and isolation == "serializable"  # by a standby
+        self._level_of_reads = "repeatable read" if is_refused else self._level
+
+    def read(self, key: object) -> Versioned:
+        """Return the key's value and version; null at version 0 if it has no row."""
+        rows = self._reads.query(f"SELECT value, version FROM registers WHERE key = {_sql_literal(key)}")
+        return Versioned(decode_stored(rows[0][0]), int(rows[0][1])) if rows else Versioned(None, 0)
+
+    def write(self, key: object, value: object) -> Versioned:
+        """Insert or update the key's row, and return the value with its new version."""
+        insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {_sql_literal(value)}) ON CONFLICT (key)"
+        update = "DO UPDATE SET value = excluded.value, version = registers.version + 1 RETURNING version"
+        return Versioned(value, int(self._writes.query(f"{insert} {update}")[0][0]))
+
+    def cas(self, key: object, old: object, new: object) -> Versioned | bool:
+        """Write `new` if the key holds `old` (None: no row). Return it with its version, or False on a mismatch."""
+        statement = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {_sql_literal(new)}) ON CONFLICT DO NOTHING"
+        if old is not None:
+            update = f"UPDATE registers SET value = {_sql_literal(new)}, version = version + 1"
+            statement = f"{update} WHERE key = {_sql_literal(key)} AND value = {_sql_literal(old)}"
+        rows = self._writes.query(f"{statement} RETURNING version")
+        return Versioned(new, int(rows[0][0])) if rows else False
+
+    def transact(self, steps: values.Steps) -> values.Steps | bool:
+        """Run the steps in one SQL transaction. Return them with their results, or False if a conflict aborted it.
+
+        A transaction that only reads goes to the node for reads.
+        """
+        only_reads = all(action == "r" for action, _, _ in steps)
+        session, level = (self._reads, self._level_of_reads) if only_reads else (self._writes, self._level)
+        try:
+            # Random transactions often deadlock, and by default all would then wait for a second.
+            session.query(f"BEGIN ISOLATION LEVEL {level}; SET LOCAL deadlock_timeout = '20ms'")
+            completed = [(action, key, _execute_step(session, action, key, value)) for action, key, value in steps]
+            session.query("COMMIT")
+        except PostgresError as error:
+            session.query("ROLLBACK")
+            if str(error).startswith(_CONFLICTS):
+                return False
+            raise
+        return completed
+
+    def close(self) -> None:
+        self._writes.close()
+        self._reads.close()
+
+
+def _execute_step(session: Session, action: str, key: object, value: object) -> object:
+    """Carry out a step of a transaction, and return what it has read or written."""
+    if action == "r":
+        rows = session.query(f"SELECT value FROM registers WHERE key = {_sql_literal(key)}")
+        return values.decode_value(rows[0][0] if rows else None)
+    comma, old = ("',' || ", "registers.value || ") if action == "append" else ("", "")
+    insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {comma}{_sql_literal(value)})"
+    session.query(f"{insert} ON CONFLICT (key) DO UPDATE SET value = {old}excluded.value")
+    return value
+
+
+class Session:
+    """A connection (https://www.postgresql.org/docs/15/protocol-flow.html)."""
+
+    def __init__(self, node: NodeLocation, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
+        self._socket = socket.create_connection((node.address, node.port), timeout_s)
+        self._replies = self._socket.makefile("rb")
+        self._exchange(b"", b"\0\3\0\0user\0postgres\0\0")
+
+    def query(self, statement: str) -> list[list[bytes]]:
+        """Run a statement and return its rows. Raises `PostgresError`, or `OSError` if the outcome is indeterminate."""
+        return self._exchange(b"Q", statement.encode() + b"\0")
+
+    def _exchange(self, kind: bytes, body: bytes) -> list[list[bytes]]:
+        """Send a message, and read replies until the node is ready for the next one.
+
+        Return the rows among them. Raises `PostgresError` for an error reply, or `ConnectionResetError`.
+        """
+        self._socket.sendall(kind + struct.pack(">I", len(body) + 4) + body)
+        rows, error = [], None
+        while True:
+            header = self._replies.read(5)
+            if len(header) < 5:
+                raise ConnectionResetError(error or "connection closed")
+            reply = self._replies.read(struct.unpack(">I", header[1:])[0] - 4)
+            if header[:1] == b"D":
+                rows.append(_parse_row(reply))
+            elif header[:1] == b"E":
+                error = next(part[1:].decode() for part in reply.split(b"\0") if part[:1] == b"M")
+            elif header[:1] == b"Z" and error:
+                raise PostgresError(error)
+            elif header[:1] == b"Z":
+                return rows
+
+    def close(self) -> None:
+        self._replies.close()
+        self._socket.close()
+
+
+def _parse_row(row: bytes) -> list[bytes]:
+    """Return the columns of a row, none of which may be null."""
+    columns, position = [], 2
+    while position < len(row):
+        (length,) = struct.unpack_from(">I", row, position)
+        columns.append(row[position + 4 : position + 4 + length])
+        position += 4 + length
+    return columns
+
+
+def _sql_literal(value: object) -> str:
+    """Return the value's JSON as an SQL string literal."""
+    return "'" + json.encode(value).decode().replace("'", "''") + "'"

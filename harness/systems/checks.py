@@ -1,0 +1,165 @@
+"""The checks that an adapter declares, and their validation: `checks`, `expected_exits` and `fatal_log_patterns`.
+
+`harness.checks` runs them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Collection, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import TYPE_CHECKING, Any, Final, TypeGuard
+
+from splitbrain.harness.agent.measurements import CRASH_SIGNALS
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.systems.timeouts import require_seconds
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.history import History
+    from splitbrain.harness.environments.location import NodeLocation
+
+BUILT_IN_CHECKS: Final = ("linearizable", "invariants", "recovery", "exits", "log-patterns", "nemesis", "stats")
+"""The rows of `results.json` whose names a custom check cannot have."""
+
+_NAME_PATTERN = r"[A-Za-z][A-Za-z0-9_. -]{0,63}"
+
+_MAX_EXIT_STATUS = 255
+
+
+class Check:
+    """A custom check of a whole run. It gets its own row in the results and its own failure signature.
+
+    Subclass it, implement `check`, and list the class or an instance in `System.checks`.
+    """
+
+    name: str
+    """The name of the check in the results. Defaults to the class name: `replicas-agree` for `ReplicasAgree`."""
+    timeout_s: float = 60.0
+    """How long `check` may take before its verdict is unknown."""
+    system: Any
+    """The instance of the adapter that is being run. It is set before `check` is called."""
+
+    def __init_subclass__(cls) -> None:
+        if "name" not in vars(cls):
+            cls.name = format_default_name(cls)
+
+    def check(
+        self, history: History, logs: Mapping[str, str], nodes: Sequence[NodeLocation]
+    ) -> bool | str | Awaitable[bool | str | None] | None:
+        """Return None or True to pass. Return False or a message, or raise `AssertionError`, to fail.
+
+        Any other exception makes the verdict unknown.
+
+        The harness calls this method in a separate thread after the final reads, while the nodes still run.
+
+        - `history` has the operations of the clients.
+        - `logs` maps each node's name to the text of its `node.log`.
+        - `nodes` has a `NodeLocation` for each node. You can use this list only if the cluster has recovered from the
+          faults. Otherwise, any use of the list, such as a loop over it, ends the check with an unknown verdict.
+        """
+        raise UsageError(f"{type(self).__name__} has no method `check`")
+
+
+def format_default_name(cls: type) -> str:
+    """Return the name of a custom check or fault that sets none: `replicas-agree` for the class `ReplicasAgree`."""
+    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower().lstrip("_")
+
+
+def accepts_arguments(cls: type, method: str, count: int) -> bool:
+    """Return whether an instance of the class can call the method with this many positional arguments."""
+    import inspect
+
+    function = inspect.getattr_static(cls, method)
+    try:
+        if inspect.isfunction(function):
+            inspect.signature(function, follow_wrapped=False).bind(*range(1 + count))
+    except TypeError:
+        return False
+    return True
+
+
+def list_checks(system: object) -> list[Check | type[Check]]:
+    """Return the custom checks of a `System` or its class. Raises `UsageError` if they are declared wrongly.
+
+    An attribute `checks` without any `Check` is ignored: adapters could use that name before custom checks existed.
+    """
+    declared, where = getattr(system, "checks", ()), f"--system {getattr(system, 'name', '')}: checks"
+    if _is_check(declared):
+        raise UsageError(f"{where} must be a list of checks; put it in brackets")
+    entries = list(declared.values()) if isinstance(declared, dict) else declared
+    if not isinstance(entries, list | tuple | set | frozenset) or not any(map(_is_check, entries)):
+        return []
+    if not isinstance(declared, list | tuple):
+        raise UsageError(f"{where} must be a list of checks, not a {type(declared).__name__}")
+    names = set(BUILT_IN_CHECKS)
+    for check in declared:
+        if not _is_check(check):
+            raise UsageError(f"{where}: {short(repr(check))} must be a subclass of splitbrain.Check, or an instance")
+        _validate_check(check, where)
+        if check.name in names:
+            raise UsageError(f"{where}: the name {check.name} is taken; set another `name`")
+        names.add(check.name)
+    return list(declared)
+
+
+def find_ignored_checks(system: object) -> list[str]:
+    """Return the names of the functions and classes in an attribute `checks` that is ignored for lack of a `Check`."""
+    declared = getattr(system, "checks", ())
+    if list_checks(system) or not isinstance(declared, list | tuple):
+        return []
+    candidates = [entry for entry in declared if callable(entry) or hasattr(entry, "check")]
+    return [getattr(entry, "__name__", type(entry).__name__) for entry in candidates]
+
+
+def _is_check(value: object) -> TypeGuard[Check | type[Check]]:
+    return isinstance(value, Check) or (isinstance(value, type) and issubclass(value, Check))
+
+
+def _validate_check(check: Check | type[Check], where: str) -> None:
+    """Raise `UsageError` if the check has no method `check`, or a bad name or timeout."""
+    kind = check if isinstance(check, type) else type(check)
+    if kind.check is Check.check or not accepts_arguments(kind, "check", 3):
+        raise UsageError(f"{where}: {kind.__name__} has no method `check(self, history, logs, nodes)`")
+    if not isinstance(check.name, str) or not re.fullmatch(_NAME_PATTERN, check.name):
+        expected = "a short name such as replicas-agree, which begins with a letter"
+        raise UsageError(f"{where}: the `name` of {kind.__name__} must be {expected}, not {short(repr(check.name))}")
+    require_seconds(check.timeout_s, f"{where}: the `timeout_s` of {kind.__name__}")
+
+
+def sum_check_timeouts(system: object) -> float:
+    """Return how many seconds all custom checks of a `System` or its class may take together."""
+    return sum(check.timeout_s for check in list_checks(system))
+
+
+def validate_expected_exits(system: str, exits: object) -> None:
+    """Raise `UsageError` unless `exits` is a list of crash signals and exit statuses."""
+    where = f"--system {system}: expected_exits"
+    if isinstance(exits, str) or not isinstance(exits, Collection):
+        raise UsageError(f'{where} must be a list such as ["SIGABRT"], not {short(repr(exits))}')
+    for entry in exits:
+        # `signal.SIGABRT` is an integer too, but not the status of an abort.
+        if not (entry in CRASH_SIGNALS.values() or (type(entry) is int and 0 <= entry <= _MAX_EXIT_STATUS)):
+            names = ", ".join(f'"{name}"' for name in CRASH_SIGNALS.values())
+            raise UsageError(f"{where}: {short(repr(entry))} must be an exit status or one of {names}")
+
+
+def validate_log_patterns(system: str, patterns: object, logs: Sequence[str]) -> None:
+    """Raise `UsageError` unless `patterns` is a list of regular expressions, none of which matches an empty line.
+
+    With patterns, the `logs` must have different base names, or only one of them would be fetched and searched.
+    """
+    where = f"--system {system}: fatal_log_patterns"
+    if isinstance(patterns, str) or not isinstance(patterns, Collection):
+        raise UsageError(f'{where} must be a list such as ["panic"], not {short(repr(patterns))}')
+    if patterns and len({PurePosixPath(log).name for log in logs}) < len(set(logs)):
+        raise UsageError(f"--system {system}: two of its `logs` have the same file name; rename one")
+    for pattern in patterns:
+        if not isinstance(pattern, str):
+            raise UsageError(f"{where}: {short(repr(pattern))} must be a string; write flags inline, as in (?i)panic")
+        try:
+            matches_empty_line = re.search(pattern, "") is not None
+        except (re.error, OverflowError) as error:
+            raise UsageError(f"{where}: {short(repr(pattern))} is not a regular expression: {error}") from None
+        if matches_empty_line:
+            raise UsageError(f"{where}: {short(repr(pattern))} matches even an empty line; make it more specific")

@@ -1,0 +1,249 @@
+"""Form a cluster, observe its nodes, and wait until it is healthy."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+import msgspec
+
+from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.signature import without_details
+from splitbrain.harness.systems.base import NodeStatus, Problem, System
+from splitbrain.harness.systems.timeouts import describe_setting
+
+_POLL_S = 0.1
+_EXIT_POLL_NS = 2_000_000_000
+"""How often an unhealthy cluster is searched for a node that is gone."""
+
+MUST_STAY_IN_FOREGROUND = "`command` must stay in the foreground"
+"""The hint for an adapter whose command starts a daemon and exits."""
+
+
+class FormError(str):
+    """The message of an exception that `System.form` raised, together with the type of the exception."""
+
+    error_type: type[Exception]
+
+    def __new__(cls, error: Exception) -> FormError:
+        message = super().__new__(cls, short(f"{type(error).__name__}: {error}"))
+        message.error_type = type(error)
+        return message
+
+
+class ClusterObservation(msgspec.Struct, frozen=True):
+    """A snapshot of a cluster.
+
+    `nodes` has the environment's observation of each node. `statuses` has the reports of the nodes that were asked and
+    answered. `heard` has the links on which a probe arrived.
+    """
+
+    time_ns: int
+    nodes: Mapping[Node, NodeObservation]
+    statuses: Mapping[Node, NodeStatus]
+    heard: frozenset[Pair] = frozenset()
+
+    @property
+    def leaders(self) -> tuple[Node, ...]:
+        """The nodes that claim to lead. There may be two after a partition, until the old leader learns of the new one.
+
+        If none does, the node that others follow in the highest term, if it did not answer.
+        """
+        leading = tuple(node for node, status in self.statuses.items() if status.leads)
+        followed = {status.leader for status in self.statuses.values() if status.term == self.term}
+        return leading or tuple(node for node in sorted(self.nodes) if node in followed - self.statuses.keys())
+
+    @property
+    def term(self) -> int:
+        """The highest term that any node reports; 0 if none answers."""
+        return max((status.term for status in self.statuses.values()), default=0)
+
+
+class Cluster(msgspec.Struct, frozen=True):
+    """The nodes of an environment, and the system that runs on them."""
+
+    environment: Environment
+    system: System
+
+    async def statuses(self, nodes: Sequence[Node] | None = None) -> dict[Node, NodeStatus]:
+        """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
+
+        async def ask(node: Node) -> NodeStatus | None:
+            connections, system = self.environment.admin_connections, self.system
+            return await connections.call_adapter(system.ask_status, connections, node, system.status_timeout_s)
+
+        answers = await self.environment.on_all(self.environment.nodes if nodes is None else nodes, ask)
+        return {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
+
+    async def observe(self, asked: Sequence[Node] | None = None) -> ClusterObservation:
+        """Return an observation of all nodes, with the status of those in `asked` (all by default) that are running.
+
+        Asking is slow where a node does not answer, so ask only those whose status matters. Raises
+        `EnvironmentFailure` if a node cannot be observed.
+        """
+        environment = self.environment
+        nodes = await environment.on_all(environment.nodes, environment.observe)
+        running = [
+            node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
+        ]
+        statuses = await self.statuses([node for node in running if asked is None or node in asked])
+        return ClusterObservation(environment.now_ns(), nodes, statuses)
+
+    async def form(self, limit_s: float, diagnose: Callable[[str], Awaitable[str | None]] | None = None) -> str | None:
+        """Join the started nodes into a cluster, and wait until it is healthy. Return the problem, or None on success.
+
+        Gives up at once if a node has exited: no fault has been injected yet, so the node would exit again. `diagnose`
+        is called with each problem on the way. It may raise an exception, or return a more exact description.
+        """
+        began_ns = self.environment.now_ns()
+        for attempt in (self._check_health,) if self.environment.is_formed else (self._join, self._check_health):
+            while (problem := await attempt()) is not None:
+                if exits := await self._describe_exits():
+                    return f"the cluster did not form: {'; '.join([*exits, *await self._find_daemon_hints()])}"
+                diagnosis = await diagnose(problem) if diagnose is not None else None
+                if self.environment.now_ns() - began_ns >= limit_s * 1e9:
+                    details = [
+                        diagnosis or problem,
+                        *([] if diagnose else await self._describe_first_wrong_address()),
+                        *await self._describe_last_output(self.environment.nodes, "last printed"),
+                        *await self._describe_status_timeouts(),
+                        f"if it needs longer, raise {describe_setting('startup_timeout')}",
+                    ]
+                    return f"the cluster did not form within {limit_s:g} s: {'; '.join(details)}"
+                await self.environment.sleep(_POLL_S)
+        return None
+
+    async def _join(self) -> str | None:
+        """Make one attempt to form the cluster. Return the error, or None on success.
+
+        `UsageError` and `EnvironmentFailure` propagate.
+        """
+        try:
+            await self.environment.call_adapter(self.system.join, self.environment)
+        except (UsageError, EnvironmentFailure):
+            raise
+        except Exception as error:  # noqa: BLE001 - the system's own code, which may need nodes that are not ready
+            return FormError(error)
+        return None
+
+    async def _check_health(self) -> str | None:
+        """Query all nodes once, and return why the cluster is not healthy, or None if it is."""
+        return self.system.problem(self.environment.nodes, await self.statuses())
+
+    async def wait_healthy(self, limit_s: float) -> Problem | None:
+        """Wait until the cluster is healthy and every node has caught up with the leader's log.
+
+        Returns None on success, or the problem after `limit_s`, or as soon as a node is gone for good. Raises
+        `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault.
+        """
+        nodes, target_by_term = self.environment.nodes, dict[int, int]()
+        deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
+        next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
+        while True:
+            statuses = await self.statuses()
+            problem = self.system.problem(nodes, statuses) or _find_lagging_nodes(statuses, target_by_term)
+            if problem is None:
+                return None
+            if self.environment.now_ns() >= next_look_ns:
+                next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
+                if await self._has_lost_node([node for node in nodes if node not in statuses]):
+                    deadline_ns = 0
+            if self.environment.now_ns() >= deadline_ns:
+                return Problem.combine(
+                    [problem, *await self._describe_exits(), *await self._describe_status_timeouts()]
+                )
+            await self.environment.sleep(_POLL_S)
+
+    async def _has_lost_node(self, silent: Sequence[Node]) -> bool:
+        """Return whether one of the silent nodes has exited, nothing will restart it, and the cluster needs it.
+
+        Systemd or a container engine may restart a node that the harness did not create. An adapter with its own
+        `problem` may accept a cluster that lacks a node. Simulated runs must repeat exactly, and waiting costs little.
+        """
+        environment, system = self.environment, self.system
+        may_be_restarted = environment.is_formed or system.service is not None
+        if environment.is_simulated or may_be_restarted or type(system).problem is not System.problem:
+            return False
+        for node in silent:
+            # While any role of the node runs, it may be the one that `status` asks, and may still be starting.
+            if (await environment.observe(node)).pid is None and await environment.unexpected_exits(node):
+                return True
+        return False
+
+    async def _describe_status_timeouts(self) -> list[Problem]:
+        """Return a hint if `status` timed out on any node. It has no rule, so it does not change a signature."""
+        nodes = ", ".join(await self.environment.call_adapter(_list_status_timeouts, self.system))
+        limit_s = self.system.status_timeout_s
+        hint = (
+            f"`status` timed out on {nodes} (the limit is {limit_s:g} s, set by {describe_setting('status_timeout')})"
+        )
+        return [Problem(hint, rule="")] if nodes else []
+
+    async def _describe_exits(self) -> list[Problem]:
+        """Return which nodes' processes have ended, with the last lines of their logs."""
+        running = await self.environment.on_all(self.environment.nodes, self.environment.is_running)
+        return await self._describe_last_output(
+            [node for node in running if not running[node]], "ended, and last printed"
+        )
+
+    async def describe_wrong_address(self, node: Node) -> str | None:
+        """Return where the node listens, if that is only on other addresses or ports than the expected one."""
+        port_use = await self.environment.find_port_use(node)
+        if port_use.listeners or not port_use.elsewhere:
+            return None
+        location, elsewhere = self.environment.location(node), ", ".join(port_use.elsewhere)
+        return f"{node} listens on {elsewhere}, but clients need it on {location.address}:{location.port}"
+
+    async def _describe_first_wrong_address(self) -> list[str]:
+        descriptions = await self.environment.on_all(self.environment.nodes, self.describe_wrong_address)
+        return list(filter(None, descriptions.values()))[:1]
+
+    async def _find_daemon_hints(self) -> list[str]:
+        """Return a hint if a node's command exited with status 0, which suggests that it started a daemon."""
+        endings = await self.environment.on_all(self.environment.nodes, self.environment.unexpected_exits)
+        return (
+            [MUST_STAY_IN_FOREGROUND]
+            if any(ending.code == 0 for node_endings in endings.values() for ending in node_endings)
+            else []
+        )
+
+    async def _describe_last_output(self, nodes: Sequence[Node], label: str) -> list[Problem]:
+        """Return a problem for each group of nodes with the same last line of output, including how they exited."""
+        last_lines = await self.environment.on_all(nodes, self.environment.last_log_line)
+        endings = await self.environment.on_all(nodes, self.environment.unexpected_exits)
+        groups: dict[str, list[Node]] = {}
+        for node in nodes:
+            groups.setdefault(short(last_lines[node] or "nothing", 500), []).append(node)
+        return [
+            Problem(
+                f"{', '.join(group)} {label}: {text}",
+                rule="and a node exited",
+                legacy_rule=f"ended and last printed {without_details(text)}".strip(),
+                endings=[endings[node][-1]._replace(words=last_lines[node]) for node in group if endings[node]],
+            )
+            for text, group in groups.items()
+        ]
+
+
+async def _list_status_timeouts(system: System) -> list[Node]:
+    return system.list_status_timeouts()
+
+
+def _find_lagging_nodes(statuses: Mapping[Node, NodeStatus], target_by_term: dict[int, int]) -> Problem | None:
+    """Return a problem that names the nodes whose logs are shorter than the leader's, or None.
+
+    Clients may keep appending, so `target_by_term` records the leader's log length at the first call in each term.
+    """
+    leader = next((status for status in statuses.values() if status.leads), None)
+    if leader is None:
+        return None
+    last = target_by_term.setdefault(leader.term, leader.last)
+    behind = [f"{node} ends at {status.last}" for node, status in statuses.items() if status.last < last]
+    if not behind:
+        return None
+    return Problem(
+        f"the leader's log had {last} entries, but that of {', '.join(behind)}",
+        rule="a follower did not catch up",
+        legacy_rule=f"the leader's log had entries but that of{' ends at' * len(behind)}",
+    )

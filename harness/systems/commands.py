@@ -1,0 +1,76 @@
+"""Ask an adapter for the commands that prepare, start and upgrade a node, and validate its answers.
+
+Every function raises `UsageError` for an answer of the wrong form.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+
+from splitbrain.harness.agent.measurements import NO_ROLE
+from splitbrain.harness.environments.location import NodeLocation, to_argv
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.systems.base import System
+
+Commands = Mapping[str, list[str]]
+"""The command of each role of a node. A node without roles has one command, under `NO_ROLE`."""
+
+_ROLE_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
+"""Roles appear in `--nemesis`, and in the names of directories and containers."""
+
+
+def read_setup_commands(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[list[str]]:
+    """Return the commands that prepare the node. As in `node.run`, a string is a shell command line."""
+    commands = system.described("setup_commands", node, nodes)
+    if not isinstance(commands, list | tuple) or not all(_is_argv(item) or isinstance(item, str) for item in commands):
+        raise _wrong_answer(system, "setup_commands", 'a list of commands such as [["initdb", "data"]]', commands)
+    return [to_argv(command) for command in commands]
+
+
+def read_start_commands(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Commands:
+    """Return the result of `role_commands`, or that of `command` if the node has no roles."""
+    roles = system.described("role_commands", node, nodes)
+    if roles == {}:
+        return {NO_ROLE: system.checked_command(node, nodes)}
+    if not isinstance(roles, Mapping) or not all(map(_is_argv, roles.values())):
+        raise _wrong_answer(system, "role_commands", 'a dict such as {"router": ["mongos"]}', roles)
+    for role in roles:
+        if not isinstance(role, str) or not re.fullmatch(_ROLE_NAME, role):
+            raise _wrong_answer(system, "role_commands", "role names of up to 40 letters, digits and _.-", role)
+    return {role: list(command) for role, command in roles.items()}
+
+
+def read_upgraded_commands(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Commands:
+    """Return the commands of the node after its upgrade. Roles that `upgrade_command` leaves out keep theirs."""
+    old, new = read_start_commands(system, node, nodes), system.described("upgrade_command", node, nodes)
+    if new is None and system.upgrade_image is not None:
+        return old
+    if NO_ROLE in old:
+        if not _is_argv(new):
+            raise _wrong_answer(system, "upgrade_command", 'a list such as ["/opt/new/server"]', new)
+        return {NO_ROLE: list(new)}
+    if not (isinstance(new, Mapping) and new and new.keys() <= old.keys() and all(map(_is_argv, new.values()))):
+        expected = f"a dict with commands for roles of {node.name} ({', '.join(old)})"
+        raise _wrong_answer(system, "upgrade_command", expected, new)
+    return {role: list(new.get(role, command)) for role, command in old.items()}
+
+
+def defines_upgrade_command(system: System) -> bool:
+    """Return whether the adapter overrides `upgrade_command`."""
+    return type(system).upgrade_command is not System.upgrade_command
+
+
+def format_commands(commands: Commands) -> str:
+    """Return the commands as one line of limited length, each after its role."""
+    return "; ".join(f"{role}: " * bool(role) + short(shlex.join(command)) for role, command in commands.items())
+
+
+def _is_argv(command: object) -> bool:
+    return isinstance(command, list | tuple) and bool(command) and all(isinstance(word, str) for word in command)
+
+
+def _wrong_answer(system: System, method: str, expected: str, actual: object) -> UsageError:
+    return UsageError(f"--system {system.name}: `{method}` must return {expected}, not {short(repr(actual))}")

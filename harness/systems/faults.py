@@ -1,0 +1,106 @@
+"""The custom faults of an adapter: their base class, which users know as `splitbrain.Fault`, and their validation.
+
+`nemesis.faults.custom` schedules them like built-in faults, and `systems.fault_lifecycle` calls their
+methods.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Sequence
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Final
+
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.systems.checks import Check, accepts_arguments, format_default_name
+
+if TYPE_CHECKING:
+    from splitbrain.harness.environments.location import NodeLocation
+    from splitbrain.harness.systems.base import System
+
+FAULT_NAME: Final = r"[A-Za-z][A-Za-z0-9_-]{0,39}"
+"""The names that custom faults may have."""
+
+
+class Fault:
+    """A custom fault. List the class, or an instance, in `System.faults`. Each run makes its own instance or copy.
+
+    The methods are called in a thread, once for each node that the fault targets. They may be coroutines.
+    """
+
+    name: str
+    """The name in `--nemesis` and in the history. Defaults to the class name: `flush-cache` for `FlushCache`."""
+    timeout_s: float = 30.0
+    """How long one call of `start` or `stop` may take."""
+    system: System
+    """The adapter of the run, for example to read its `tuning`."""
+
+    def __init_subclass__(cls) -> None:
+        """Default `name` to the class name."""
+        if "name" not in vars(cls):
+            cls.name = format_default_name(cls)
+
+    def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        """Inject the fault at `node`, one of `nodes`, and return evidence that it took effect, such as a response.
+
+        If this raises an exception or returns None or False, there is no evidence, and the run is inconclusive.
+        """
+        return None
+
+    def stop(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        """Undo the fault at `node`. The default does nothing, and the result is ignored.
+
+        The harness calls `stop` after every call of `start`, even one that failed. If `stop` raises an exception, the
+        harness retries, so make `stop` safe to call repeatedly.
+        """
+        return None
+
+
+def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] | Fault]:
+    """Return the classes and instances in an adapter's `faults` by name. Raises `UsageError` if one is invalid."""
+    declared: object = system.faults
+    entries: list[Any] = list(declared) if isinstance(declared, list | tuple) else [declared]
+    if not any(_is_instance_or_subclass(entry, Fault | Check) or hasattr(entry, "start") for entry in entries):
+        return {}  # an older adapter may use the attribute for something else
+    faults: dict[str, type[Fault] | Fault] = {}
+    for entry in entries:
+        if (problem := _find_problem(entry)) is not None:
+            raise UsageError(f"--system {system.name}: `faults`: {problem}")
+        if entry.name in faults:
+            raise UsageError(f"--system {system.name}: `faults`: two faults are named {entry.name}")
+        faults[entry.name] = entry
+    return faults
+
+
+def _is_instance_or_subclass(entry: object, base: type | UnionType) -> bool:
+    return issubclass(entry if isinstance(entry, type) else type(entry), base)
+
+
+def _find_problem(entry: type[Fault] | Fault) -> str | None:
+    """Return why an entry of `System.faults` cannot be used, or None if it can."""
+    cls = entry if isinstance(entry, type) else type(entry)
+    if not _is_instance_or_subclass(entry, Fault):
+        return f"{short(repr(entry))} is not a subclass of splitbrain.Fault"
+    for method in ("start", "stop"):
+        if cls.start is Fault.start or not accepts_arguments(cls, method, 2):
+            return f"{cls.__name__} has no method `{method}(self, node, nodes)`"
+    if not isinstance(entry.name, str) or not re.fullmatch(FAULT_NAME, entry.name):
+        return f"the name {short(repr(entry.name))} must be a letter and up to 39 letters, digits, `-` or `_`"
+    if not isinstance(entry.timeout_s, int | float) or not entry.timeout_s > 0:
+        return f"`timeout_s` of {entry.name} must be a number of seconds greater than 0"
+    return None
+
+
+def create_custom_faults(system: System) -> dict[str, Fault]:
+    """Return an instance of each of the system's custom faults, by name. Raises `UsageError`."""
+    faults = {}
+    for name, entry in list_custom_faults(system).items():
+        try:
+            faults[name] = entry() if isinstance(entry, type) else copy.copy(entry)
+        except Exception as error:
+            problem = f"{name} cannot be created: {type(error).__name__}: {short(str(error))}"
+            raise UsageError(f"--system {system.name}: `faults`: {problem}") from error
+        faults[name].system = system
+    return faults
