@@ -27,7 +27,7 @@ BENCHMARKS = ROOT / "benchmarks"
         "raft.py --rounds 1 --seconds 0.2 --clients 1",
         "raft_core.py --writes 64",
         "raft_recovery.py restart --count 100",
-        "shrink.py --mutant C1 --time-limit 2 --budget 10",
+        "shrink.py --mutant C1 --time-limit 2 --budget 3600",  # it ends when nothing more can be removed
         "repeats.py --seeds 1 --time-limit 2",
         "transactions.py --transactions 2000 --repeat 1",
         "simulator.py --seconds 1 --seeds 1 --repeat 1",

@@ -115,7 +115,7 @@ def exercise_gate(splitbrain, directory):
 
 
 def exercise_shrink(splitbrain, directory, failed_run):
-    splitbrain("shrink", failed_run, "--directory", "shrunk", "--budget", "3", "--jobs", "1")
+    splitbrain("shrink", failed_run, "--directory", "shrunk", "--budget", "3600", "--jobs", "1")
     before, after = (json.loads((path / "results.json").read_text()) for path in (failed_run, directory / "shrunk"))
     assert after["verdict"] == "invalid"
     assert after["operations"]["ok"] < before["operations"]["ok"]

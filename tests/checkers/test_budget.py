@@ -1,6 +1,5 @@
 """A budget is kept wherever the work is done, and a no that was found is not lost to it."""
 
-import time
 import tracemalloc
 from collections.abc import Callable
 from functools import partial
@@ -161,13 +160,9 @@ def stale_among_seven(count: int) -> History:
 
 
 @pytest.mark.slow
-def test_a_long_no_is_proved_by_a_short_window_before_the_time_is_over() -> None:
-    """It took 101 s, and was unknown then."""
+def test_a_long_no_is_proved_by_a_short_window_in_five_steps_per_operation() -> None:
     history = stale_among_seven(20_000)
-    check(stale_among_seven(40), "register")
-    begin = time.monotonic()
-    result = check(history, "register", budget=Budget(seconds=10))
-    assert time.monotonic() - begin < 11
+    result = check(history, "register", budget=Budget(steps=5 * len(history)))
     assert result.verdict is Verdict.INVALID
     assert result.violation is not None
     assert len(result.violation.window) <= 12

@@ -40,10 +40,9 @@ pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.usefixtures("own
 
 Machines = Mapping[Node, Machine]
 LIMIT_S = 12
-REST_S = 120.0
-"""How long a run may take beyond its time limit, whatever happens to one machine."""
+DEADLINE_S = 600.0
+"""Only a run that hangs takes this long, whatever happens to one machine."""
 
-DEADLINE_S = LIMIT_S + REST_S
 POLL_S = 0.05
 
 
@@ -126,7 +125,7 @@ def ledgers() -> list[Path]:
 
 @pytest.mark.waits
 @pytest.mark.usefixtures("untouched")
-def test_a_silent_machine_ends_the_run_in_time(machines: Machines, store: Path) -> None:
+def test_a_silent_machine_ends_the_run_as_unknown(machines: Machines, store: Path) -> None:
     with running(machines, store) as harness, unreachable(machines["n3"]):
         output, notices = finished(harness)
     assert harness.returncode == 2, output + notices
@@ -155,7 +154,7 @@ def boots(store: Path) -> int:
 
 @pytest.mark.waits
 @pytest.mark.usefixtures("untouched")
-def test_a_dead_machine_ends_the_run_in_time_and_heal_cleans_it_later(machines: Machines, store: Path) -> None:
+def test_a_dead_machine_ends_the_run_and_heal_cleans_it_later(machines: Machines, store: Path) -> None:
     lost = machines["n2"]
     before = look_at_all(machines)["n2"]
     with running(machines, store) as harness:

@@ -211,18 +211,19 @@ def test_a_strobe_neither_stops_a_node_nor_drives_it():
 
 
 @pytest.mark.parametrize("late_s", [0, 100])
-def test_a_clock_files_setting_holds_since_it_was_written(tmp_path, late_s):
+def test_a_clock_files_setting_holds_since_it_was_written(tmp_path, monkeypatch, late_s):
     """So a node that is started late, or again, reads what it would have read had it run all the time."""
     path, true_ns = tmp_path / "clock", 10**15
     path.write_text('{"offset_ms": -500, "rate": 3}')
-    written_ns = time.time_ns() - late_s * 10**9
+    written_ns = 1_700_000_000 * 10**9
+    monkeypatch.setattr(time, "time_ns", lambda: written_ns + late_s * 10**9)
     os.utime(path, ns=(written_ns, written_ns))
     readings = []
     for _ in range(2):
         clock = NodeClock()
         assert "rate 3" in (ClockFile(path, clock).poll(true_ns) or "")
         readings.append(clock.read(true_ns) - true_ns)
-    assert readings == [pytest.approx((2 * late_s - 0.5) * 1e9, abs=10**9)] * 2
+    assert readings == [(2 * late_s - 0.5) * 1e9] * 2
 
 
 def test_an_invalid_clock_file_changes_nothing_and_an_absent_one_is_a_correct_clock(tmp_path):

@@ -15,6 +15,8 @@ from splitbrain.raft_impl.codec import frame
 from support.raft_servers import DEADLINE_S, leader_of, read, write
 from support.waiting import eventually
 
+HOUR_NS = 3600 * 10**9
+
 
 async def exchange(address, *requests):
     """Return the answers to raw frames, decoded without raft_impl's own types."""
@@ -157,7 +159,7 @@ def test_the_clock_file_moves_the_nodes_clock(servers, tmp_path):
         (status,) = await exchange(servers.addresses["n1"], {"type": "status", "id": 1})
         return (status["clock_ns"] - time.monotonic_ns()) / 1e9
 
-    assert abs(asyncio.run(offset_s())) < 5
+    eventually("the clock is right", lambda: abs(asyncio.run(offset_s())) < 5, DEADLINE_S)
     for offset_ms in (60_000, -60_000, 0):
         (tmp_path / "beside").write_text(json.dumps({"offset_ms": offset_ms, "rate": 1.0}))
         (tmp_path / "beside").rename(clock)
@@ -181,12 +183,12 @@ def test_the_clock_file_moves_the_nodes_clock(servers, tmp_path):
 def test_a_drift_goes_on_over_a_restart(alone):
     clock = alone.directory / "clock"
     clock.write_text(json.dumps({"rate": 3.0}))
-    written_ns = time.time_ns() - 100 * 10**9
+    written_ns = time.time_ns() - HOUR_NS
     os.utime(clock, ns=(written_ns, written_ns))
     for _ in range(2):
         alone.start(extra=("--clock", str(clock)))
         (status,) = asyncio.run(exchange(alone.addresses["n1"], {"type": "status", "id": 1}))
-        assert 190 < (status["clock_ns"] - time.monotonic_ns()) / 1e9 < 300
+        assert round((status["clock_ns"] - time.monotonic_ns()) / HOUR_NS) == 2
         alone.stop("n1", signal.SIGKILL)
 
 

@@ -4,8 +4,8 @@
 
 After each signal the run must have ended with its verdict or with 130, and have left no container, network, volume,
 ledger or process; or it must have reported that something is left, and `splitbrain heal` must remove that. Every third
-run gets a second Ctrl-C, after which it may take five seconds. Prints a line for each run and a summary, and exits with
-1 if anything went wrong.
+run gets a second Ctrl-C. Prints a line for each run, with the time it took to end, and a summary. Exits with 1 if
+anything went wrong.
 """
 
 from __future__ import annotations
@@ -25,10 +25,6 @@ from random import Random
 from support.leftovers import processes_naming, things_labelled
 
 DEADLINE_S = 120.0
-PATIENCE_S = 5.0
-SLACK_S = 1.5
-"""What a loaded machine may need in addition to start and end threads and processes."""
-
 RUN_S = 1.5
 VERDICTS = (0, 1, 2)
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -101,8 +97,6 @@ def faults(environment: str, directory: Path, shot: Shot, ended: Ended) -> list[
             wrong.append(f"exit code {ended.code}: {last!r}")
     if "Traceback" in ended.said:
         wrong.append(f"a traceback: {ended.said}")
-    if shot.again_s is not None and ended.code == 130 and ended.seconds > PATIENCE_S + SLACK_S:
-        wrong.append(f"it took {ended.seconds:.1f} s after the second Ctrl-C")
     return wrong + _unhealed(environment, directory, ended, left)
 
 

@@ -2,7 +2,6 @@
 
 import json
 from pathlib import Path
-from time import process_time
 
 import pytest
 
@@ -243,10 +242,9 @@ def test_files_that_people_have(name: str, tmp_path: Path) -> None:
     assert (row["model"], row["guessed"]) == (model, True)
 
 
-def test_a_file_of_brackets_is_refused_as_fast_as_it_is_read(tmp_path: Path) -> None:
+def test_a_file_of_brackets_is_refused_without_quadratic_work(tmp_path: Path) -> None:
+    """To scan all earlier lines again at each line would take far longer than the test's timeout."""
     path = tmp_path / "brackets"
-    path.write_text("[\n" * 200_000)
-    start = process_time()
+    path.write_text("[\n" * 1_000_000)
     with pytest.raises(HistoryError, match="1,000 deep"):
         formats.read(path)
-    assert process_time() - start < 5

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import subprocess
 import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from unittest.mock import Mock
 
 import pytest
 
@@ -31,6 +33,16 @@ def test_held_packets_are_released_on_close() -> None:
         assert datagrams.receive() == b"held"
         assert not queue.running
         queue.close()
+
+
+def test_the_queue_sleeps_exactly_until_a_held_packet_is_due(monkeypatch: pytest.MonkeyPatch) -> None:
+    sleep = Mock(wraps=select.select)
+    monkeypatch.setattr("splitbrain.harness.agent.network.nfqueue.select", Mock(select=sleep))
+    monkeypatch.setattr("splitbrain.harness.agent.network.nfqueue.time", Mock(monotonic_ns=lambda: 10**9))
+    with rules(queue_rules("SB-a", [PEER], OURS, 1)), Datagrams() as datagrams, queueing(1, delay_ms=50):
+        datagrams.send(PEER, b"held")
+        timeouts_s = eventually("it sleeps", lambda: {call.args[3] for call in sleep.mock_calls} - {None}, DEADLINE_S)
+        assert timeouts_s == {0.05}
 
 
 def test_only_packets_of_the_given_sources_are_held() -> None:

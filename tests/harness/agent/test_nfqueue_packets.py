@@ -4,8 +4,8 @@ containers that have no capability but NET_ADMIN.
 The queue's decisions are seeded. With any other seed, a correct fraction would be measured more than a tenth off less
 than once in a million runs (binomial, normal approximation: n >= 2400 (1 - p) / p).
 
-A busy machine adds any amount to a delay, but never takes from it. So delays are judged by the quickest packets; their
-distribution is tested without a clock in test_packet_scheduler.py.
+A busy machine adds any amount to a delay, but never takes from it. So delays have only lower bounds here; their
+upper bounds and distribution are tested without a clock in test_traffic_shaping_model.py.
 """
 
 from __future__ import annotations
@@ -38,8 +38,6 @@ AGENT = ROOT / "harness" / "agent"
 DEADLINE_S = 60
 OVERFLOWN = 0.01
 """The share of datagrams that a busy machine may lose by itself."""
-UNDISTURBED_MS = 20
-"""How long the quickest undelayed packet may take: less than the delays under test."""
 HEADERS_BYTES = 28
 """The headers of IP and UDP."""
 
@@ -84,8 +82,6 @@ class Observation:
     def assert_undisturbed(self) -> None:
         assert self.lost < OVERFLOWN
         assert self.numbers == sorted(set(self.numbers)), "in order, and once each"
-        assert min(self.delays_ms) < UNDISTURBED_MS
-        assert min(self.round_trips_ms) < UNDISTURBED_MS
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,10 +120,10 @@ Run = Callable[..., Measurement]
 def delay(run: Run) -> None:
     seen = run({"delay_ms": 50, "jitter_ms": 10}, datagrams=3000, spacing_ms=1, round_trips=100)
     for delays_ms in (seen.during.round_trips_ms, seen.during.delays_ms):
-        assert 40 <= min(delays_ms) < 50
+        assert min(delays_ms) >= 40
         assert statistics.median(delays_ms) > 45
-    assert statistics.quantiles(seen.during.round_trips_ms, n=4)[0] < 75  # one at a time, so that no backlog builds up
     assert statistics.quantiles(seen.during.delays_ms, n=20)[-1] > 58
+    assert seen.during.overtaking > 0, "delays differ, and no packet waits for another"
     assert seen.lost_in_queue < OVERFLOWN
     assert seen.during.duplicated == 0
     assert seen.counters["delayed"] == seen.counters["received"] >= 3100
@@ -162,9 +158,8 @@ def reorder(run: Run) -> None:
 def rate(run: Run) -> None:
     seen = run({"rate_kbit": 1000}, datagrams=100, spacing_ms=4, bytes=1000)
     gap_ms = 8 * (1000 + HEADERS_BYTES) / 1000
-    lags_ms = [at_ms - number * gap_ms for number, _, at_ms in seen.during.arrivals]  # they drift at another rate
-    assert min(lags_ms[50:]) == pytest.approx(min(lags_ms[:50]), abs=0.1 * 50 * gap_ms)
-    assert seen.during.numbers == list(range(100))
+    assert all(at_ms >= number * gap_ms for number, _, at_ms in seen.during.arrivals)
+    assert seen.during.numbers == list(range(100)), "at half the rate, the backlog would overflow"
 
 
 def everything_at_once(run: Run) -> None:

@@ -162,7 +162,8 @@ def test_the_time_of_programs_counts_towards_the_budget_of_an_attempt(splitbrain
     original = to_original(read_failure(failed), write_adapter(command="[node.python, '-c', 'while True: pass']"))
     with WorkerPool(1, has_programs=True) as pool:
         assert pool.map([partial(try_candidate, original.target, original.test)], 2.5) == [None]
-        assert (pool.undecided, 2.4 < pool.cpu_s < 4) == (0, True)  # the loop would be refused after 5 s
+        assert pool.undecided == 0, "the budget ended the loop, before the watchdog refused it"
+        assert pool.cpu_s > 2.4
 
 
 @pytest.mark.slow

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-import time
 
 import pytest
 
@@ -155,9 +154,8 @@ def test_lines_printed_during_teardown_do_not_count(tmp_path):
 
 @pytest.mark.slow
 def test_a_segfault_is_the_reason_and_nobody_waits_for_the_node(tmp_path):
-    began = time.monotonic()
-    results = run_json(write_adapter(tmp_path, "fatal_log_patterns = ['^panic']"), "--tuning", "end=SIGSEGV")
-    assert time.monotonic() - began < 50
+    adapter = write_adapter(tmp_path, "fatal_log_patterns = ['^panic']")
+    results = run_json(adapter, "--tuning", "end=SIGSEGV", "--recovery-timeout", "3600")  # longer than any test
     assert results["reason"].startswith("n1 crashed with SIGSEGV")
     assert results["reason"].endswith("panic: index out of range")
     assert results["exits"][0]["last_lines"][-1].endswith("in main.go:17")

@@ -250,13 +250,15 @@ def test_a_run_with_a_schedule_names_the_command_that_repeats_it(replay, failed)
 
 @pytest.mark.local
 @pytest.mark.slow
-def test_on_real_nodes_the_same_nodes_are_hit_at_about_the_same_times(replay, runs):
+def test_on_real_nodes_the_same_nodes_are_hit_in_the_same_order(replay, runs):
     _, out, err = replay(runs["failed"], "--env", "local", "--json")
     (run,) = json.loads(out)["runs"]
     was, now = read_artefact(runs["failed"]).schedule, read_artefact(Path(run["run"])).schedule
+    planned = json.loads(Path(run["run"], "test.json").read_text())["schedule"]
+    assert planned == json.loads((runs["failed"] / "artefact.json").read_text())["schedule"]
+    assert now, err
+    # A slow machine may reach the time limit before the last faults.
     assert [one.resolved for one in now] == [one.resolved for one in was][: len(now)], err
-    assert len(was) - len(now) <= 1, "what was applied after the time limit is not issued again"
-    assert all(abs(one.begin_ns - other.begin_ns) < 1e9 for one, other in zip(was, now, strict=False))
 
 
 # -- how often

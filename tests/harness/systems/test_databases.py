@@ -79,11 +79,11 @@ def test_a_stream_of_nats_is_a_log_in_a_partition(tmp_path):
     [("local", "redis"), pytest.param("docker", "postgresql", marks=[pytest.mark.slow, pytest.mark.docker])],
 )
 def test_libfaketime_shifts_the_clock_of_a_database(env, system, tmp_path):
-    options = ["--clock", "libfaketime", "--nemesis", "clock:offset=10s", "--interval", "2", "--time-limit", "3"]
+    options = ["--clock", "libfaketime", "--nemesis", "clock:offset=3600s", "--interval", "2", "--time-limit", "3"]
     results = run(system, env, tmp_path / "run", *options, *PATIENT)
     assert results["verdict"] == "valid", results["reason"]
     off_ms = [off for fault in results["faults"] for off in fault["evidence"]["off_ms"].values()]
-    assert off_ms == pytest.approx([10_000] * len(off_ms), abs=500)
+    assert off_ms == pytest.approx([3_600_000] * len(off_ms), rel=0.05)
 
 
 @pytest.mark.slow

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+import runpy
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from statistics import median
 from typing import TYPE_CHECKING, Literal
 
 import pytest
@@ -119,10 +120,33 @@ def test_it_is_accessible(browser: Browser, path: Path, scheme: Literal["light",
 
 
 @pytest.mark.slow
-def test_fifty_thousand_operations_are_drawn_within_their_time() -> None:
-    command = [sys.executable, "benchmarks/report.py", "--operations", "50000"]
+def test_fifty_thousand_operations_fit_in_five_megabytes() -> None:
+    command = [sys.executable, "benchmarks/report.py", "--operations", "50000", "--times", "1"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300, check=True)
-    found = json.loads(done.stdout)
-    assert found["mb"] <= 5
-    assert found["drawn_cpu_ms"] <= 1000
-    assert median(found["step_cpu_ms"]) <= 50
+    assert json.loads(done.stdout)["mb"] <= 5
+
+
+COUNT_CANVAS_CALLS = """() => {
+    const methods = CanvasRenderingContext2D.prototype;
+    for (const [name, { value }] of Object.entries(Object.getOwnPropertyDescriptors(methods))) {
+        if (typeof value !== "function") continue;
+        methods[name] = function (...given) { window.canvasCalls++; return value.apply(this, given); };
+    }
+}"""
+
+
+@pytest.mark.slow
+def test_fifty_thousand_operations_are_drawn_without_a_canvas_call_for_each(
+    browser: Browser, stale_read: Path, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """Calls of the canvas are what makes drawing slow. The steps are those that the benchmark times."""
+    benchmark = runpy.run_path(str(ROOT / "benchmarks" / "report.py"))
+    run = shutil.copytree(stale_read, tmp_path / "run")
+    benchmark["enlarge"](run / "history.jsonl", 50_000)
+    opened = Opened(browser, written(run, tmp_path_factory))
+    assert opened.page.evaluate("operations.count") >= 50_000
+    opened.page.evaluate(COUNT_CANVAS_CALLS)
+    for step in benchmark["STEPS"]:
+        calls = opened.page.evaluate(f"() => {{ window.canvasCalls = 0; {step}; drawStale(); return canvasCalls; }}")
+        assert 0 < calls < 25_000, step
+    opened.close()
