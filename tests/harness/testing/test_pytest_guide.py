@@ -12,7 +12,7 @@ pytest_plugins = ["pytester"]
 
 TEXT = (ROOT / "docs" / "pytest.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```", TEXT, re.MULTILINE | re.DOTALL)
-HISTORY, _, MARKER, PROPERTY = EXAMPLES  # the second one needs a server: see test_history_recorder.py
+HISTORY, _, MARKER, PROPERTY = EXAMPLES  # the second one needs a server: see test_recorder.py
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ The queue's decisions are seeded. With any other seed, a correct fraction would 
 than once in a million runs (binomial, normal approximation: n >= 2400 (1 - p) / p).
 
 A busy machine adds any amount to a delay, but never takes from it. So delays have only lower bounds here; their
-upper bounds and distribution are tested without a clock in test_traffic_shaping_model.py.
+upper bounds and distribution are tested without a clock in test_shaping.py.
 """
 
 from __future__ import annotations

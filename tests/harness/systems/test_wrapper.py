@@ -534,7 +534,7 @@ def test_a_run_whose_first_calls_all_end_in_the_same_mistake_ends(calls, count, 
     assert found == count
     if count is not None:
         assert re.search(
-            rf"the first {min(count, 30)} calls .*Error: .*\(.*test_user_client_wrapper.py:({line}|{line + 4})\)$",
+            rf"the first {min(count, 30)} calls .*Error: .*\(.*test_wrapper.py:({line}|{line + 4})\)$",
             reason,
         )
 
