@@ -8,7 +8,6 @@ import shutil
 import time
 from contextlib import nullcontext
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 
@@ -20,6 +19,7 @@ from splitbrain.harness.campaign.prune import retention
 from splitbrain.harness.campaign.prune.store import prune_store
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import stamp
+from support import ROOT
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign
 
 DAY_S = 86400
@@ -218,7 +218,7 @@ OF_A_JOB = ("job.json", "row.json", "output.txt", "check.state")
 
 
 @pytest.mark.parametrize(
-    "archive", sorted((Path(__file__).parents[1] / "compatibility/stored").glob("*.tar.xz")), ids=lambda path: path.name
+    "archive", sorted((ROOT / "tests/compatibility/stored").glob("*.tar.xz")), ids=lambda path: path.name
 )
 def test_nothing_stays_of_the_campaigns_of_earlier_releases(archive, tmp_path):
     shutil.unpack_archive(archive, tmp_path)
