@@ -230,6 +230,41 @@ def test_the_runner_imports_no_built_in_system_and_no_simulator():
     assert [name for name in module_graph()["splitbrain.harness.run.runner"] if name.startswith(specific)] == []
 
 
+def imports_of(folder: str) -> set[str]:
+    """Return the modules that those in a folder of the harness import, without the name of the harness."""
+    graph, prefix = module_graph(), "splitbrain.harness."
+    return {target.removeprefix(prefix) for source, target in graph.edges if source.startswith(f"{prefix}{folder}.")}
+
+
+def test_checks_know_nothing_of_how_a_test_is_run():
+    assert [name for name in imports_of("checks") if name.startswith("run.")] == []
+
+
+def test_systems_need_only_the_interface_of_environments_and_that_needs_no_system():
+    interface = {f"environments.{name}" for name in ("base", "capabilities", "location")}
+    assert {name for name in imports_of("systems") if name.startswith("environments")} == interface
+    needed = set().union(*(nx.descendants(module_graph(), f"splitbrain.harness.{name}") for name in interface))
+    assert [name for name in needed if name.startswith("splitbrain.harness.systems")] == []
+
+
+def test_shrinking_knows_nothing_of_the_command_line():
+    assert [
+        name_of(path) for path in (ROOT / "harness/shrink").rglob("*.py") if "click" in packages_imported(path)
+    ] == []
+
+
+@pytest.mark.parametrize("name", ["session", "scenario", "driver"])
+def test_a_run_follows_the_policy_instead_of_asking_whether_it_is_simulated(name):
+    attributes = {node.attr for node in nodes_of(ROOT / f"harness/run/{name}.py") if isinstance(node, ast.Attribute)}
+    assert not attributes & {"is_simulated", "has_processes"}
+
+
+def test_check_imports_no_particular_model():
+    prefix = "splitbrain.checkers.models."
+    used = {name.removeprefix(prefix) for name in module_graph()["splitbrain.checkers.api"] if name.startswith(prefix)}
+    assert used <= {"hooks", "properties", "validation", "replies.normalize", "replies.types"}
+
+
 def test_only_the_dispatcher_compares_the_name_of_an_engine():
     wrong = [
         f"{name_of(path)}:{node.lineno}"

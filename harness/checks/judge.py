@@ -23,7 +23,7 @@ from splitbrain.harness.checks.exits import Exit, find_unexplained_exits, follow
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
-from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
 from splitbrain.harness.environments.base import Origin
@@ -31,7 +31,6 @@ from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nemesis.selection import is_skipped
-from splitbrain.harness.run.rounds import Round
 from splitbrain.harness.stored_runs.legacy import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import HasCaveats

@@ -11,9 +11,21 @@ from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.exits import Exit, ExitPolicy
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
-from splitbrain.harness.environments.base import Origin, OutputRange
-from splitbrain.harness.run.rounds import Round
+from splitbrain.harness.environments.base import Node, Origin, OutputRange
+from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.systems.client import Blocking
+
+
+class Round(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One round of a scenario. Times are in seconds since the start of the run, and `end` is after its final reads.
+
+    `nodes` lists the leader and then the followers, if the system has a leader. `problem` says why a step failed.
+    """
+
+    begin: Second
+    end: Second
+    nodes: tuple[Node, ...] = ()
+    problem: str | None = None
 
 
 class RunObservations(msgspec.Struct):

@@ -17,9 +17,10 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
 from splitbrain.harness.checks.coverage import error_shares
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.replay.command import list_confirmations, replay_command, user_code_flags
-from splitbrain.harness.run.rounds import Round, measure_rounds
+from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.systems import can_simulate

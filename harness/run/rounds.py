@@ -10,9 +10,9 @@ from random import Random
 
 import msgspec
 
+from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Generator, Until
-from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.nemesis.player import ScenarioPlayer
 from splitbrain.harness.nemesis.scenario import assign_roles
 from splitbrain.harness.run.driver import Driver
@@ -27,18 +27,6 @@ _READY_TIMEOUT_S = 10.0
 
 MAX_INCOMPLETE_ROUNDS = 3
 """How many rounds a run tries, even after its time limit, while none has carried out every step."""
-
-
-class Round(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One round. Times are in seconds since the start of the run, and `end` is after the round's final reads.
-
-    `nodes` lists the leader and then the followers, if the system has a leader. `problem` says why a step failed.
-    """
-
-    begin: Second
-    end: Second
-    nodes: tuple[Node, ...] = ()
-    problem: str | None = None
 
 
 def needs_another_round(rounds: Sequence[Round], time_limit_s: float) -> bool:
