@@ -1,8 +1,8 @@
 """Check a history in which some replies have the wrong type, such as "1" where only integers were written.
 
-`models.replies.types` decides whether such a reply is corrupt data or a mistake of the client. Either makes a
-check fail, so the whole history is searched for them only after a failure. It is then checked again without them, so
-that they hide no other violation.
+`models.replies.types` decides whether such a reply is corrupt data or a mistake of the client. Either makes a check
+fail, so the whole history is searched for them only after a failure. It is then checked again without them, so that
+they hide no other violation.
 """
 
 from bisect import bisect_left

@@ -7,9 +7,6 @@ failures look new.
 
 Earlier releases gave each failed check one signature, computed by different rules. Their baselines and artefacts are
 matched against this legacy signature.
-
-Legacy signatures follow the rules of earlier releases.
-
 Up to version 0.1.0, results described a violation only in printed text, which this module parses. It never sees the
 text of newer results, so that text is free to change.
 """

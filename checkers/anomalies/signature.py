@@ -5,7 +5,7 @@ Neither contains anything that varies by chance: keys, values, times, processes 
 
 The legacy rule and shape are those that earlier releases gave a violation. Their baselines and artefacts store these,
 so the answer for a given violation must never change. Shapes may contain results and error messages, and a lost write
-looks like a stale read, so new signatures use `signature`.
+looks like a stale read, so new signatures use `find_violated_rule`.
 """
 
 from json import dumps

@@ -1,13 +1,10 @@
 """A history: the operations that clients performed, validated and ordered.
 
-Every call and return has a distinct rank, and only ranks are compared: `a` precedes `b` if and only if `a.return_rank <
-b.call_rank`. Events are ranked in the order in which they were recorded: by line, or by `index` if every event has one.
-Their times are ignored, since workers often read the clock before they append to the log; see
-`checkers.history.sorting` for the exceptions. Operations given as intervals are ranked by time. Intervals are
-closed: at equal times, calls come before returns.
-
-Operations that a caller built are given as time intervals. Intervals are closed: operations that share an endpoint are
-concurrent, so at equal times, calls precede returns.
+Every call and return has a distinct rank, and only ranks are compared: `a` precedes `b` if and only if
+`a.return_rank < b.call_rank`. Events are ranked in the order in which they were recorded: by line, or by `index` if
+every event has one. Their times are ignored, since workers often read the clock before they append to the log; see
+`checkers.history.sorting` for the exceptions. Operations given as intervals are ranked by time. Intervals are closed:
+at equal times, calls come before returns.
 """
 
 from array import array

@@ -1,7 +1,7 @@
 """The engines, and the order in which they are tried. Only this module chooses an engine by name.
 
-Each engine has one entry point, which returns a decision, or None if it cannot decide. `confirmation`
-verifies all of them. The larger engines are imported on first use, so that a small check starts fast.
+Each engine has one entry point, which returns a decision, or None if it cannot decide. `confirmation` verifies all of
+them. The larger engines are imported on first use, so that a small check starts fast.
 """
 
 from collections.abc import Callable, Sequence

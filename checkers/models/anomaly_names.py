@@ -1,7 +1,7 @@
 """The names of anomalies, and the labels that end an explanation, such as ": a stale read".
 
-An engine sees too little of the history to tell a stale read from a lost write, so `anomalies.diagnosis` may
-replace its label. For that purpose an explanation carries its label as data.
+An engine sees too little of the history to tell a stale read from a lost write, so `anomalies.diagnosis` may replace
+its label. For that purpose an explanation carries its label as data.
 """
 
 from enum import StrEnum

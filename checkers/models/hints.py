@@ -1,8 +1,7 @@
 """What the hints of several models share: indexes of operations, and the rule that finds stale reads.
 
-A stale read returns a value that was overwritten before the read was called, or that was never written.
-
-The rule applies to any state made of cells that hold the value of their last update: a register, the registers of a
+A stale read returns a value that was overwritten before the read was called, or that was never written. The rule
+applies to any state made of cells that hold the value of their last update: a register, the registers of a
 multi-register, the strings of a key-value map, and the elements of a set, which are present or absent.
 
 Proof. The value that an operation r observed in a cell was written by the last update linearized before r. Let w be an

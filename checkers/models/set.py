@@ -1,21 +1,19 @@
 """The set model: add, remove, contains and read.
 
-Its hints find lost, duplicated and resurrected elements by the reads, and order a grow-only set.
-
-This avoids comparing every read with every element.
+Its hints find lost, duplicated and resurrected elements by the reads, and order a grow-only set. This avoids comparing
+every read with every element.
 
 An element is certainly present from the return of an `add` during which no `remove` of it was pending, until the next
-`remove` of it is called. A read that lies within that interval must contain the element. Conversely, every element of
-a read must have been added, by the rule in `checkers.models.hints`, and no read may list an element twice.
-Contradictions between several reads of a grow-only set are left to `find_order_anomaly`.
+`remove` of it is called. A read that lies within that interval must contain the element. Conversely, every element of a
+read must have been added, by the rule in `checkers.models.hints`, and no read may list an element twice. Contradictions
+between several reads of a grow-only set are left to `find_order_anomaly`.
 
-With `contains` operations, a set is checked one element at a time, in O(n log n).
-
-Elements are independent objects, so their linearizations can be merged (Herlihy and Wing's locality). An element that
-is added once and removed at most once is present for a single interval. If the remove follows the add, the interval
-must reach from the first return to the last call among these two and all operations that found the element (hits). It
-need not be longer. If the remove came first, the interval never ends. An operation that did not find the element (a
-miss) needs a linearization point outside the interval.
+With `contains` operations, a set is checked one element at a time, in O(n log n). Elements are independent objects, so
+their linearizations can be merged (Herlihy and Wing's locality). An element that is added once and removed at most once
+is present for a single interval. If the remove follows the add, the interval must reach from the first return to the
+last call among these two and all operations that found the element (hits). It need not be longer. If the remove came
+first, the interval never ends. An operation that did not find the element (a miss) needs a linearization point outside
+the interval.
 
 The last read of the whole set counts as a `contains` of each element. This is exact if no operation is concurrent with
 that read.

@@ -1,7 +1,8 @@
 """The outcome of one check of a run, and the structured form of its `violation`, as stored in `results.json`.
 
-Each kind has a `rule` and optionally a `shape`, which make up its signature. Baselines store these, so they must never
-change, while sentences may be reworded. `legacy_rule` is the rule that earlier releases gave the same violation.
+Each kind of violation has a `rule` and optionally a `shape`, which make up its signature. Baselines store these, so
+they must never change, while sentences may be reworded. `legacy_rule` is the rule that earlier releases gave the same
+violation.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Artefacts: small files that hold everything needed to reproduce a failure.
 
 An artefact may be read by a different version than the one that wrote it. Its first two fields, the format and the
-version, are therefore read first, before the rest is decoded. `harness.replay.artefact` replays artefacts.
+version, are therefore read first, before the rest is decoded.
 
-The simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes is never the
-same twice, so there the recorded fault schedule is injected again, as many times as requested.
+In a replay, the simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes
+is never the same twice, so there the recorded fault schedule is injected again, as many times as requested.
 
 `harness.commands.replay` runs the tests and prints the output.
 """

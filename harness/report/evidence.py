@@ -1,9 +1,7 @@
 """Put the evidence of a fault into words, including what each node lost in a power failure.
 
-The evidence is untrusted: a value may have any JSON type, and the caller must escape the text.
-
-The evidence is untrusted, and the system under test chose the file names in it. Everything returned here is bounded,
-but it is plain text that the caller must escape.
+The evidence is untrusted: a value may have any JSON type, and the system under test chose the file names in it.
+Everything returned here is bounded, but it is plain text that the caller must escape.
 """
 
 from __future__ import annotations

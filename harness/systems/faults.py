@@ -1,7 +1,6 @@
 """The custom faults of an adapter: their base class, which users know as `splitbrain.Fault`, and their validation.
 
-`nemesis.faults.custom` schedules them like built-in faults, and `systems.fault_lifecycle` calls their
-methods.
+`nemesis.faults.custom` schedules them like built-in faults, and `systems.fault_lifecycle` calls their methods.
 """
 
 from __future__ import annotations

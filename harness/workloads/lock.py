@@ -1,8 +1,8 @@
 """The workload `lock`: owners acquire and release locks, whether or not they hold them.
 
-If the system returns fencing tokens, locks may have leases; `checkers.models.lock` has the rules. An owner is a
-worker, not a process. After an indeterminate `acquire`, the worker continues under the same name, so it can release the
-lock that it may hold. Otherwise a lock without leases would soon be held forever.
+If the system returns fencing tokens, locks may have leases; `checkers.models.lock` has the rules. An owner is a worker,
+not a process. After an indeterminate `acquire`, the worker continues under the same name, so it can release the lock
+that it may hold. Otherwise a lock without leases would soon be held forever.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ STANDARD_FIELDS = {
 
 
 def parse_batches(blocks: Iterable[bytes], fields: FieldMapper, limits: FileLimits) -> Iterator[Batch]:
-    """Yield the same events as `edn.parse_events`, given blocks of whole lines. Raises HistoryError."""
+    """Yield the same events as `jepsen.edn.parse_events`, given blocks of whole lines. Raises HistoryError."""
     parser = _BlockParser(fields, limits)
     for block in blocks:
         yield from parser.parse(block)

@@ -1,7 +1,7 @@
 """Operations as Jepsen prints them: process, type, f, value and possibly an error, separated by tabs.
 
 A value or an error may span several lines. Lines copied from a terminal have spaces instead of tabs.
-`checkers.formats.jepsen.text` and `checkers.formats.jepsen.log` find such operations in files.
+`log` finds such operations in Jepsen's log.
 
 `history.txt` consists of such lines: `0 :invoke :read nil`. Errors and the values of the nemesis are printed verbatim,
 and may span several lines. There are no times: events are in order of lines.

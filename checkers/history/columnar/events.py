@@ -1,8 +1,8 @@
 """Events stored as columns, at about 30 bytes per event.
 
 Readers add events in batches. The events are then ordered and paired, which also validates them. An operation is
-represented by the event numbers of its invocation and its completion, from which
-`checkers.history.columnar.operations` builds an `Operation` on demand.
+represented by the event numbers of its invocation and its completion, from which `checkers.history.columnar.operations`
+builds an `Operation` on demand.
 """
 
 from array import array

@@ -5,15 +5,14 @@ Only deletions that preserve linearizability are allowed, so that no operation i
 - single reads;
 - all operations on a connected group of values;
 - everything before a blind write (see `blind_writes`);
-- the first matched pairs of a lock or queue (see `minimize`);
+- the first matched pairs of a lock or queue (see below);
 - anything at all, if the history is checked against the model's `with_gaps` variant.
 
 The deletions are repeated until none of them leaves a history that is still rejected.
 
-The history of a lock or a queue has no blind write to cut at, and is shortened by deleting matched pairs.
-
-An owner's nth acquire is undone by its nth release, and the nth enqueue of a value by its nth dequeue. For any k,
-delete the k acquires and the k releases (or enqueues and dequeues) of one owner or value that returned first.
+The history of a lock or a queue has no blind write to cut at, and is shortened by deleting matched pairs. An owner's
+nth acquire is undone by its nth release, and the nth enqueue of a value by its nth dequeue. For any k, delete the k
+acquires and the k releases (or enqueues and dequeues) of one owner or value that returned first.
 
 Proof that this preserves linearizability: a linearization stays legal without its first k pairs. If an operation that
 is kept is among those, then an equal one that is deleted comes later in the order, yet returned sooner. So the kept

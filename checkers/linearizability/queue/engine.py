@@ -53,7 +53,7 @@ WHY_BLOCKING = {k.FIFO: "had been enqueued first", k.LIFO: "was on top of it", k
 
 
 class QueueRows(NamedTuple):
-    """The input of `sweep`. Values are numbered from 1 to at most the number of operations; null is 0."""
+    """The input of the kernels. Values are numbered from 1 to at most the number of operations; null is 0."""
 
     discipline: int
     role: Words

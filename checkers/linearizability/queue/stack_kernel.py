@@ -14,8 +14,8 @@ and was pushed after the period began. Likewise, a pop that found the stack empt
 certainly present throughout.
 
 Leftovers have no deadline. Those that join a block need indeterminate pops when it is popped
-(`sweep.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that
-found the stack empty.
+(`sweep.can_remove_leftovers`). The others sink to the ground, a block that only has to be cleared for a pop that found
+the stack empty.
 """
 
 from dataclasses import dataclass

@@ -7,8 +7,8 @@ are two kinds of passes:
 - A full pass keeps all configurations, and is exact.
 
 They alternate, each wider or longer than the last of its kind, because a history that one kind decides immediately may
-keep the other busy forever. If both take long, a depth-first search (`dfs`) gets turns as well. If the
-depth-first search executes bytecode it runs first, except on models that suit the frontier.
+keep the other busy forever. If both take long, a depth-first search (`dfs`) gets turns as well. If the depth-first
+search executes bytecode it runs first, except on models that suit the frontier.
 """
 
 from collections.abc import Callable

@@ -6,7 +6,7 @@ transaction, so no packet sees a partially installed fault.
 
 A chain may have an IPv6 counterpart, which is installed after it and removed before it, and so never exists alone.
 
-`network.rules` decides which packets are filtered.
+`rules` decides which packets are filtered.
 """
 
 from __future__ import annotations

@@ -6,14 +6,11 @@ process without other busy threads it wakes up on time. Otherwise it waits for t
 
 However the process exits, the kernel drops the held packets and lets all later ones pass.
 
-See `network.shaping` for the decision on each packet, `nfqueue` for kernel messages, and
-`network.rules` for the rules.
+See `shaping` for the decision on each packet, and `rules` for the rules.
 
-The queue is reached through a netlink socket.
-
-Its messages are defined in `nfnetlink.h` and `nfnetlink_queue.h` of `<linux/netfilter/>`. The netlink header is
-followed by `struct nfgenmsg` (family, version, number of the queue) and by attributes, all with values in network byte
-order.
+The queue is reached through a netlink socket. Its messages are defined in `nfnetlink.h` and `nfnetlink_queue.h` of
+`<linux/netfilter/>`. The netlink header is followed by `struct nfgenmsg` (family, version, number of the queue) and by
+attributes, all with values in network byte order.
 
 NET_ADMIN in the user namespace that owns the network namespace is sufficient. When the socket is closed, even because
 its owner was killed, the kernel drops all queued packets, and rules with `--queue-bypass` let later ones pass.

@@ -1,4 +1,4 @@
-"""The commands that `node.run` has started on a node, each under its own `processes.exec_supervisor`.
+"""The commands that `node.run` has started on a node, each under its own `exec_supervisor`.
 
 Their state is in files, so that a new agent can take over. They are outside the node's process tree, so faults do not
 signal them.

@@ -1,4 +1,4 @@
-"""A standalone script that runs a node's command and keeps all its descendants in one tree; see `processes.tree`.
+"""A standalone script that runs a node's command and keeps all its descendants in one tree; see `tree`.
 
     supervisor ─┬─ command ── ...
                 └─ orphans, such as a daemon that forked twice

@@ -1,6 +1,6 @@
 """The process tree of a node: its command and all descendants, including daemons.
 
-A `processes.supervisor` process is the root of the tree and outlives the agent. Faults never signal it.
+A `supervisor` process is the root of the tree and outlives the agent. Faults never signal it.
 
 A node that consists of several roles has a tree for each.
 """

@@ -10,7 +10,7 @@ then, so its process id cannot be reused.
 However the campaign's process ends, the kernel closes the socket and the server exits. However the server ends, the
 kernel sends SIGTERM to its run (prctl(2), PR_SET_PDEATHSIG), which then tears down its nodes.
 
-`pools.local` implements the other end of the socket, and `pools.local` enforces time limits.
+`local` implements the other end of the socket, and enforces time limits.
 """
 
 from __future__ import annotations

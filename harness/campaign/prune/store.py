@@ -11,8 +11,8 @@ in order, oldest first:
 
 The last two steps are taken only if they can bring the store within its budget.
 
-Running campaigns and the user's files (see `prune.files`) are never touched. Pruning never makes a gate
-pass: a failed run is deleted only with its whole campaign, and the last campaign of a plan only after all earlier ones.
+Running campaigns and the user's files (see `prune.files`) are never touched. Pruning never makes a gate pass: a failed
+run is deleted only with its whole campaign, and the last campaign of a plan only after all earlier ones.
 """
 
 from __future__ import annotations

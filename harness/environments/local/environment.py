@@ -1,7 +1,7 @@
-"""The `local` environment: nodes are processes of this machine, in a private namespace (`local.namespaces`).
+"""The `local` environment: nodes are processes of this machine, in a private namespace (`namespaces`).
 
-Each node, with its agent, has a network namespace of its own in there (`local.network`), so it can run any
-program. It also has a private /tmp (`local.mounts`).
+Each node, with its agent, has a network namespace of its own in there (`network`), so it can run any program. It also
+has a private /tmp (`mounts`).
 """
 
 from __future__ import annotations

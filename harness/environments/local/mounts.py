@@ -1,6 +1,6 @@
 """The mounts of `local` nodes: a private /tmp for each node, and a path by which any user reaches its directory.
 
-All of them are inside the namespace of `local.namespaces`, so the machine sees none, and they vanish with the run.
+All of them are inside the namespace of `namespaces`, so the machine sees none, and they vanish with the run.
 """
 
 from __future__ import annotations

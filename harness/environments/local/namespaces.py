@@ -11,7 +11,7 @@ Process 1 then exits and the kernel kills everything else in the namespace, so n
 through the pipe because `unshare --fork` blocks SIGINT and SIGTERM.
 
 Root is not needed: the caller is mapped to root inside, which is enough for a loopback device and a packet filter.
-`local.users` maps further ids where it can.
+`users` maps further ids where it can.
 """
 
 from __future__ import annotations

@@ -19,8 +19,8 @@ them. These rules keep the frontier small:
 - At a return, only operations with the same footprint are linearized. All others commute with the returning operation
   and can wait.
 
-A pass with a `width` is a beam search that keeps only the most promising configurations (see `pruning`). A
-survivor is still a linearization, but an empty frontier proves nothing.
+A pass with a `width` is a beam search that keeps only the most promising configurations (see `pruning`). A survivor is
+still a linearization, but an empty frontier proves nothing.
 """
 
 from splitbrain.checkers.kernels import shims as cython

@@ -1,4 +1,4 @@
-"""Call the adapter's code in its own simulated process, which `programs.adapter_main` implements."""
+"""Call the adapter's code in its own simulated process, which `adapter_main` implements."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The simulated program that runs the adapter's code: its commands, clients, `status`, `form`, faults and checks.
 
 It uses the same threads, event loops and timeouts as the harness does with real nodes, but on the virtual kernel.
-`programs.adapter` sends it calls, and gets their outcomes.
+`adapter` sends it calls, and gets their outcomes.
 """
 
 from __future__ import annotations

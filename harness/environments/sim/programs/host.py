@@ -1,6 +1,7 @@
 """A simulated host: the directory, clock, disk and log that its programs share, and that outlive them.
 
-As on Linux, a step moves only the wall clock, and a wrong rate also affects the monotonic clock and all timers.
+As on Linux, a step of the clock moves only the wall clock, and a wrong rate also affects the monotonic clock and all
+timers.
 """
 
 from __future__ import annotations
