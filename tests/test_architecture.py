@@ -49,7 +49,7 @@ PURE = [
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
     *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate", "signature")),
-    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("variants", "candidates", "search", "programs")),
+    *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("variants", "candidates", "search")),
     *(ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py" for name in ("candidate", "causes", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
     *(ROOT / "harness" / "stored_runs" / f"{name}.py" for name in ("jobs", "row")),

@@ -242,7 +242,7 @@ def _store_values_as_text(recording: Recording, form: Format, fields: FieldMappe
 
         recording.table, fields.raw_values = LazyJsonTable(recording.source, recording.table.limits), True
     elif form in JEPSEN_FORMATS:
-        from splitbrain.checkers.formats.edn.table import LazyEdnTable
+        from splitbrain.checkers.formats.edn.fast_path import LazyEdnTable
 
         recording.table, fields.raw_values = LazyEdnTable(recording.source, recording.table.limits), True
 

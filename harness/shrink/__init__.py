@@ -7,6 +7,5 @@ the other modules here. Both end in a `shrunk_run`, and neither prints anything.
 
 `search` decides what to try next. `candidates` generates short tests from the recorded faults, and `variants` makes a
 failing test smaller; both are pure. `attempt` runs and checks one candidate, and `pool` runs attempts in parallel
-within the CPU budget. For users' programs, `programs` changes the order of the search, and `cpu_limit` counts the CPU
-time of their processes.
+within the CPU budget. `cpu_limit` counts the CPU time of users' programs.
 """

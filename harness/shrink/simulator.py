@@ -15,8 +15,7 @@ from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.original import Original
 from splitbrain.harness.shrink.pool import WorkerPool, measure_cpu_s
-from splitbrain.harness.shrink.programs import ProgramSearch
-from splitbrain.harness.shrink.search import SimulatorSearch
+from splitbrain.harness.shrink.search import ProgramSearch, SimulatorSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Summary
 from splitbrain.harness.signature import Signature

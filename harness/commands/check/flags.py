@@ -1,11 +1,15 @@
-"""The options that `check` and `report` share, and their validation."""
+"""The options that `check` and `report` share, and their validation.
+
+The file of `--mapping` holds those options that say how to read a history. Its keys are their names.
+"""
 
 import dataclasses
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Annotated, TypeVar, get_args
+from typing import Annotated, Any, TypeVar, get_args
 
+import msgspec
 from msgspec import Struct
 
 from splitbrain.checkers import Budget, ModelError, formats, models
@@ -24,6 +28,8 @@ from splitbrain.harness.errors import UsageError
 Choice = TypeVar("Choice", bound=str)
 Several = list[str] | None
 MAX_NESTING = 10_000
+
+MAX_BYTES = 1 << 20
 
 
 @dataclasses.dataclass(repr=False, eq=False)
@@ -165,9 +171,7 @@ def parse_flags(flags: CheckFlags) -> CheckOptions:
 
 def _merge_mapping(flags: CheckFlags, path: Path) -> CheckFlags:
     """Return the options together with those of the file. The command line takes precedence."""
-    from splitbrain.harness.commands.check.mapping import read_mapping
-
-    merged, defaults = read_mapping(path), CheckFlags()
+    merged, defaults = _read_mapping(path), CheckFlags()
     roles = {_split_field(argument)[0] for argument in flags.fields or ()}
     merged["fields"] = [argument for argument in merged["fields"] if _split_field(argument)[0] not in roles]
     for name, value in merged.items():
@@ -268,3 +272,44 @@ def require_choice(option: str, value: str, *choices: Choice) -> Choice:
         if value == choice:
             return choice
     raise UsageError(f"{option} {value}: expected one of {', '.join(choices)}")
+
+
+class MappingFile(msgspec.Struct, forbid_unknown_fields=True, rename="kebab"):
+    """The options, under the names that they have in `CheckFlags`."""
+
+    fields: dict[str, str | list[str]] = msgspec.field(name="field", default_factory=dict)
+    renames: dict[str, str] = msgspec.field(name="rename", default_factory=dict)
+    results: dict[str, str] = msgspec.field(name="result", default_factory=dict)
+    ignore: list[str] = []
+    strict: bool | None = None
+    empty: str | int | float | bool | None = None
+    numbers: str | None = None
+    time_zone: str | None = None
+    form: str | None = msgspec.field(name="format", default=None)
+    failed_cas: str | None = None
+    nil_read: str | None = None
+    keyed: str | None = None
+    order: str | None = None
+
+
+def _read_mapping(path: Path) -> dict[str, Any]:
+    """Return the options in a TOML or JSON file as they would be on the command line. Raises UsageError."""
+    try:
+        with path.open("rb") as file:
+            content = file.read(MAX_BYTES + 1)
+        if len(content) > MAX_BYTES:
+            raise UsageError(f"--mapping {path}: more than {MAX_BYTES:,} bytes; expected a file of options")
+        decode = msgspec.json.decode if content.lstrip().startswith(b"{") else msgspec.toml.decode
+        mapping = decode(content, type=MappingFile)
+    except OSError as error:
+        raise UsageError(f"--mapping {path}: {error.strerror}") from None
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        keys = ", ".join(MappingFile.__struct_encode_fields__)
+        raise UsageError(f"--mapping {path}: {error}; expected TOML or JSON with the keys {keys}") from None
+    options = msgspec.structs.asdict(mapping)
+    for name in ("fields", "renames", "results"):
+        pairs = options[name].items()
+        options[name] = [f"{key}={value if isinstance(value, str) else ','.join(value)}" for key, value in pairs]
+    if not isinstance(mapping.empty, str | None):
+        options["empty"] = msgspec.json.encode(mapping.empty).decode()
+    return {name: value for name, value in options.items() if value is not None}

@@ -6,11 +6,15 @@
 
 The server is read-only. The store's content is untrusted, so its pages are served in a sandbox: they may run their
 inline script, but cannot access other pages or load any resource.
+
+The page of a run is rendered in a subprocess, so that a huge or malicious history cannot harm the server.
 """
 
 from __future__ import annotations
 
+import asyncio
 import os
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -33,6 +37,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response, Stream
 from starlette.routing import Route
 
 from splitbrain.checkers.history.operation import HistoryError
+from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import terminal
@@ -48,12 +53,13 @@ from splitbrain.harness.report.web.files import (
     resolve_path,
     stream_zip,
 )
-from splitbrain.harness.report.web.renderer import RunPageRenderer, is_live
-from splitbrain.harness.store import PAGE
+from splitbrain.harness.store import HISTORY, PAGE, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.catalogue import CampaignCounts, Filter
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
+from splitbrain.harness.stored_runs.run import MAX_HISTORY_BYTES
 from splitbrain.harness.stored_runs.times import parse_time
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.untrusted import BadRecord
 
 ALLOWED_HOSTS = ("127.0.0.1", "localhost")
 """The accepted values of the Host header. Rejecting all others prevents DNS rebinding."""
@@ -71,6 +77,11 @@ RUNS_PER_PAGE = 100
 _MAX_CAMPAIGNS = 1000
 _VERDICTS = tuple(dict.fromkeys([*map(str, Outcome), *CRASH_ENDINGS]))
 _FILTER_FIELDS = ("verdict", "system", "nemesis", "version", "since", "until", "campaign")
+
+_MAX_CONCURRENT_RENDERS = 2
+_RENDER_TIMEOUT_S = 120.0
+_IDLE_TIMEOUT_S = 300.0
+"""A run or campaign that has written nothing for this long is considered ended, even if it has no results."""
 
 
 class _AnyPath(PathConvertor):
@@ -143,9 +154,9 @@ class Server:
         directory = self.store / target.path
         if (directory / "campaign.json").exists():
             campaign = CampaignDirectory(self.store, directory)
-            page, live = await run_in_threadpool(self._render_campaign, campaign), is_live(directory)
+            page, live = await run_in_threadpool(self._render_campaign, campaign), _is_live(directory)
         else:
-            page, live = await self._pages.render(directory), is_live(directory)
+            page, live = await self._pages.render(directory), _is_live(directory)
         page = page.replace("<body>", f"<body>{_render_template('links.html', {'path': target.path})}", 1)
         # The address is relative to the run's real directory, but the request may have come through `latest`.
         page = page.replace(ORIGINAL_LINK, f"{ORIGINAL_LINK}/store/{_quote_path(target.path)}/", 1)
@@ -307,3 +318,61 @@ def _format_size(size: int) -> str:
             return f"{size:.0f} {unit}"
         size /= 1000  # type: ignore[assignment]
     return f"{size:.1f} GB"
+
+
+class RunPageRenderer:
+    """Renders the pages of runs, with a limit on concurrent subprocesses."""
+
+    def __init__(self) -> None:
+        self._semaphore = asyncio.Semaphore(_MAX_CONCURRENT_RENDERS)
+
+    async def render(self, run: Path) -> str:
+        """Return the run's stored page, or render one if it has none.
+
+        Raises `UsageError` if the run cannot be shown, and `EnvironmentFailure` if rendering times out.
+        """
+        if (run / RESULTS).exists():
+            try:
+                return untrusted.read(run / PAGE).decode(errors="replace")
+            except BadRecord:  # missing or too large
+                pass
+        if (size := _read_file_size(run / HISTORY)) > MAX_HISTORY_BYTES:
+            raise UsageError(f"its history has {size >> 20} MB; see it with splitbrain report {run}")
+        async with self._semaphore:
+            return await _render_in_subprocess(run)
+
+
+def _is_live(directory: Path) -> bool:
+    """Return whether a run or campaign is still in progress: it has no results, and was written to recently."""
+    if any((directory / name).exists() for name in (RESULTS, SUMMARY)):
+        return False
+    files = [file for file in (directory, directory / HISTORY) if file.exists()]
+    return time.time() - max(file.stat().st_mtime for file in files) < _IDLE_TIMEOUT_S
+
+
+async def _render_in_subprocess(run: Path) -> str:
+    """Return the run's HTML page, rendered by `splitbrain report` in a subprocess with a timeout.
+
+    Raises `EnvironmentFailure` on timeout, and `UsageError` if the command fails.
+    """
+    command = (sys.executable, "-P", "-m", "splitbrain", "report", str(run), "--output", "-")
+    pipe = asyncio.subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)
+    try:
+        page, errors = await asyncio.wait_for(process.communicate(), _RENDER_TIMEOUT_S)
+    except TimeoutError:
+        raise EnvironmentFailure(
+            f"no page within {_RENDER_TIMEOUT_S:g} s; see it with splitbrain report {run}"
+        ) from None
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+    if process.returncode:
+        last = errors.decode(errors="replace").strip().rpartition("\n")[2]
+        raise UsageError(last.removeprefix("splitbrain: ") or f"splitbrain report ended with {process.returncode}")
+    return page.decode(errors="replace")
+
+
+def _read_file_size(path: Path) -> int:
+    return path.stat().st_size if path.exists() else 0

@@ -25,7 +25,7 @@ from splitbrain.harness.run import launch
 from splitbrain.harness.shrink.attempt import try_candidate
 from splitbrain.harness.shrink.original import read_failure, to_original
 from splitbrain.harness.shrink.pool import WorkerPool
-from splitbrain.harness.shrink.programs import ProgramSearch
+from splitbrain.harness.shrink.search import ProgramSearch
 from splitbrain.harness.store import save
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from splitbrain.checkers import HistoryError, formats
 from splitbrain.checkers.formats.batches import flatten
 from splitbrain.checkers.formats.edn import fast_path
+from splitbrain.checkers.formats.edn.fast_path import LazyEdnTable
 from splitbrain.checkers.formats.edn.kernels.values import MAX_DEPTH
 from splitbrain.checkers.formats.edn.parser import Reader, read_all
-from splitbrain.checkers.formats.edn.table import LazyEdnTable
 from splitbrain.checkers.formats.jepsen import edn
 from splitbrain.checkers.formats.jepsen.fast_path import parse_batches, parse_each_line
 from splitbrain.checkers.formats.jepsen.log import LogParser
