@@ -136,6 +136,7 @@ def test_a_fault_that_is_done_to_one_node_of_several_makes_the_run_inconclusive(
 
 
 @pytest.mark.local
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [StrayRule, TooLate, UnreadClock], ids=lambda kind: kind.__name__)
 def test_a_fault_that_does_nothing_to_real_nodes_makes_the_run_inconclusive(kind, tmp_path):
     assert inconclusive(judged(kind, tmp_path, 1, 4.0), FAULT_OF[kind])

@@ -139,6 +139,7 @@ def test_a_server_that_is_not_the_command_is_named_at_once(command, words, tmp_p
 
 
 @pytest.mark.local
+@pytest.mark.slow
 def test_a_node_that_somebody_else_has_killed_is_not_the_fault_of_the_system(tmp_path):
     results = results_of(LocalEnvironment, "is killed by somebody else", "none", tmp_path)
     assert results.checks["recovery"].verdict == Verdict.UNKNOWN
@@ -146,12 +147,14 @@ def test_a_node_that_somebody_else_has_killed_is_not_the_fault_of_the_system(tmp
 
 
 @pytest.mark.local
+@pytest.mark.slow
 def test_a_node_that_fails_by_itself_is(tmp_path):
     results = results_of(LocalEnvironment, "fails by itself", "none", tmp_path)
     assert results.checks["recovery"].verdict == Verdict.INVALID
 
 
 @pytest.mark.local
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("redis-server"), reason="Redis is not installed")
 def test_a_kill_reaches_a_redis_that_has_daemonized(tmp_path):
     results = results_of(LocalEnvironment, "starts Redis as a daemon", "kill:interval=4", tmp_path)
