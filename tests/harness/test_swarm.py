@@ -68,7 +68,9 @@ def test_only_all_faults_in_the_simulator_have_a_profile(options):
 
 def test_a_subclass_of_the_built_in_adapter_has_no_profile(tmp_path):
     adapter = tmp_path / "own_raft.py"
-    adapter.write_text("from splitbrain.harness.systems import raft\n\nclass Own(raft.Raft):\n    name = 'own'\n")
+    adapter.write_text(
+        "from splitbrain.harness.systems.builtin import raft\n\nclass Own(raft.Raft):\n    name = 'own'\n"
+    )
     test = define_case(seed=LEASES, nemesis="all", system=f"{adapter}:Own")
     assert (test.swarm, test.tuning, test.lasting) == (UNSET, None, frozenset())
 

@@ -61,7 +61,7 @@ def normalize_replies(
     a register. To a register, `get` is a read, and `set` and `put` are writes; to `kv`, `set` is a `put`.
 
     - `synonyms` maps other names of operations to the model's own, for a model that is neither of these.
-    - `acknowledged` names an update whose reply `true` is dropped, since the step would take it for a value.
+    - `acknowledged` names an update whose reply `true` is dropped, since the step would treat it as a value.
     - `zero_may_refuse` is false if 0 and 1 are values, even as the only replies to a CONDITIONAL operation.
     """
     unknown = operation_names(history) - model.operations

@@ -10,7 +10,7 @@ from splitbrain.harness.errors import UsageError
 from support import check_command
 
 ADAPTER = """
-from splitbrain.harness.systems import raft
+from splitbrain.harness.systems.builtin import raft
 
 class Lagging(raft.Raft):
     promised_consistency = "eventual"
