@@ -228,7 +228,7 @@ DEFAULTS = {
 
 
 def plan(traffic: dict[str, float] | None, options: Mapping[str, object]) -> str:
-    """Return a `wire.Plan` as JSON."""
+    """Return a `packet_probe.Plan` as JSON."""
     return json.dumps({**DEFAULTS, "traffic": traffic, **options})
 
 
@@ -283,7 +283,7 @@ def start(client: DockerClient, run: str, image: str, address: str) -> str:
     name = f"{run}-{address}"
     labels = resources.run_labels(run) | {"splitbrain.test": "1"}
     resources.create_container(client, resources.ContainerSpec(name, "wire", image, run, address, labels))
-    files = {f"agent/{file.name}": file.read_bytes() for file in AGENT.glob("*.py")}
+    files = {str(file.relative_to(AGENT.parent)): file.read_bytes() for file in AGENT.rglob("*.py")}
     client.api.put_archive(
         name,
         "/opt",
