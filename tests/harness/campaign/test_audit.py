@@ -127,9 +127,8 @@ def test_a_comparison_says_what_either_side_has_not_shown(campaign, splitbrain, 
 
 
 def test_a_campaign_in_which_nothing_was_conclusive_has_no_failure_gone_or_absent(campaign, splitbrain):
-    code, out, _ = splitbrain(
-        *("campaign", *AXES, "--nemesis", "none", "--seeds", "1", "--run-wall", "0.01", "--name", "silent", "--json")
-    )
+    endless = ("--nemesis", "none", "--time-limit", "100000", "--run-wall", "0.01")  # a short run could finish in time
+    code, out, _ = splitbrain("campaign", *AXES, *endless, "--seeds", "1", "--name", "silent", "--json")
     assert (code, summary(out)["verdict"]) == (2, "unknown")
     code, _, err = splitbrain("compare", campaign, summary(out)["campaign"])
     assert code == 2
