@@ -32,6 +32,9 @@ class Amount(Fraction):
 
     __str__ = __repr__
 
+    def __format__(self, format_spec: str) -> str:
+        return format(str(self), format_spec)  # from Python 3.13, `Fraction` would ignore `__str__`
+
 
 def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     """Return a bank with the operations `transfer` and `read`.
