@@ -271,6 +271,16 @@ class Agent:
         """Drop packets to the service's port unless they come from `peers`, starting at the Unix time `at_ns`."""
         self._filters.install(kind, client_rules(self._filters.chain(kind), peers, self._address, port), at_ns)
 
+    def has_clients(self, peers: list[str], port: int, seconds: float) -> bool:
+        """Wait for `seconds`, and return whether a packet arrived that `drop_clients` would have dropped."""
+        rules = client_rules(self._filters.chain(_COUNTING_CHAIN), peers, self._address, port, drops=False)
+        try:
+            self._filters.install(_COUNTING_CHAIN, rules)
+            time.sleep(seconds)
+            return self._filters.counts().observed > 0
+        finally:
+            self._filters.remove(_COUNTING_CHAIN)
+
     def shape(self, kind: str, sources: list[str], traffic: dict[str, float], seed: int) -> None:
         """Shape packets from `sources`. Loss needs only a filter; other faults need a queue, which is started first.
 

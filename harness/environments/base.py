@@ -372,6 +372,10 @@ class FaultActions(Runtime):
         """Watch traffic briefly, and return the pairs between which the system sent a packet; None if unsupported."""
         return None
 
+    async def find_nodes_with_clients(self) -> frozenset[Node]:
+        """Watch traffic briefly, and return the nodes at which `cut_clients` would have dropped a packet."""
+        return frozenset(self.nodes)
+
     # -- clocks and disks
 
     @abstractmethod

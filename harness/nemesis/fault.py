@@ -85,6 +85,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """Whether the fault acts between nodes, and so is impossible in a single-node cluster."""
     follows_traffic: ClassVar[bool] = False
     """Whether choosing targets needs to know which nodes exchange packets when no leader is known."""
+    follows_clients: ClassVar[bool] = False
+    """Whether choosing targets needs to know which nodes clients use."""
     closing: ClassVar[Mapping[str, str | float] | None] = None
     """The request that is injected once more at the end of a run with restarts, after the cluster has recovered."""
     silences_nodes: ClassVar[bool] = False

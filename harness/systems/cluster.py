@@ -17,6 +17,9 @@ _POLL_S = 0.1
 _EXIT_POLL_NS = 2_000_000_000
 """How often an unhealthy cluster is searched for a node that is gone."""
 
+_MAX_TRAFFIC_SAMPLES = 4
+"""Together they take longer than the default operation timeout, after which a blocked client sends again."""
+
 MUST_STAY_IN_FOREGROUND = "`command` must stay in the foreground"
 """The hint for an adapter whose command starts a daemon and exits."""
 
@@ -60,11 +63,26 @@ class ClusterObservation(msgspec.Struct, frozen=True):
         return max((status.term for status in self.statuses.values()), default=0)
 
 
-class Cluster(msgspec.Struct, frozen=True):
+class Cluster(msgspec.Struct):
     """The nodes of an environment, and the system that runs on them."""
 
     environment: Environment
     system: System
+    _is_quiet: bool = False
+
+    async def find_nodes_with_clients(self) -> frozenset[Node]:
+        """Return the nodes that clients are using; all nodes if clients send too little to tell.
+
+        Requests for a status wait meanwhile, since their packets look like those of a client.
+        """
+        self._is_quiet = True
+        try:
+            for _ in range(_MAX_TRAFFIC_SAMPLES):
+                if nodes := await self.environment.find_nodes_with_clients():
+                    return nodes
+            return frozenset(self.environment.nodes)
+        finally:
+            self._is_quiet = False
 
     async def statuses(self, nodes: Sequence[Node] | None = None) -> dict[Node, NodeStatus]:
         """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
@@ -73,6 +91,8 @@ class Cluster(msgspec.Struct, frozen=True):
             connections, system = self.environment.admin_connections, self.system
             return await connections.call_adapter(system.ask_status, connections, node, system.status_timeout_s)
 
+        while self._is_quiet:
+            await self.environment.sleep(_POLL_S)
         answers = await self.environment.on_all(self.environment.nodes if nodes is None else nodes, ask)
         return {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
 

@@ -35,11 +35,13 @@ class FilterCounts:
     """Packet counters of the active chains, by kind: `caught` packets were dropped or queued, `copied` ones duplicated.
 
     Probes are counted separately. `senders` are the addresses from which `counting_rules` have seen a packet.
+    `observed` packets have matched any rule that only counts.
     """
 
     caught: dict[str, int] = field(default_factory=dict)
     copied: dict[str, int] = field(default_factory=dict)
     probes: int = 0
+    observed: int = 0
     senders: list[str] = field(default_factory=list)
 
 
@@ -109,6 +111,7 @@ class Filters:
                     continue
                 counts.caught[kind] += packets if _CATCHING_TARGETS & set(words) else 0
                 counts.copied[kind] += packets if _COPYING_TARGETS & set(words) else 0
+                counts.observed += 0 if "-j" in words else packets
                 if packets and words[:-1] == ["-s"]:
                     counts.senders.append(words[-1].partition("/")[0])
         return counts

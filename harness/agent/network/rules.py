@@ -62,9 +62,10 @@ def probe_match(port: int) -> str:
     return f"-p udp -m udp --dport {port}"
 
 
-def client_rules(chain: str, peers: Sequence[str], destination: str, port: int) -> list[str]:
-    """Return rules that drop packets to the service's port unless they come from `peers`."""
-    return [f"-A {chain} -s {','.join(peers)} -j RETURN", f"-A {chain} -d {destination} -p tcp --dport {port} -j DROP"]
+def client_rules(chain: str, peers: Sequence[str], destination: str, port: int, drops: bool = True) -> list[str]:
+    """Return rules that drop, or only count, the packets to the service's port that do not come from `peers`."""
+    target = " -j DROP" if drops else ""
+    return [f"-A {chain} -s {','.join(peers)} -j RETURN", f"-A {chain} -d {destination} -p tcp --dport {port}{target}"]
 
 
 def queue_rules(

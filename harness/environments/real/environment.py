@@ -16,6 +16,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import compress
 from pathlib import Path, PurePosixPath
 
 import msgspec
@@ -76,6 +77,9 @@ _FIRST_REPLY_TIMEOUT_S = 60.0
 
 _TRAFFIC_SAMPLE_S = 0.25
 """How long to watch traffic to find out which nodes communicate."""
+
+_LAST_PACKET_S = 0.1
+"""How long the harness's own requests for a status may go on sending packets, such as a delayed ACK."""
 
 _TRACE_WAIT_S = 0.02
 """How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
@@ -590,6 +594,15 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         return await self._query_incoming_links(
             self.nodes, "senders", sources=self._address_book.source_addresses(self.nodes), seconds=_TRAFFIC_SAMPLE_S
         )
+
+    async def find_nodes_with_clients(self) -> frozenset[Node]:
+        await self.sleep(_LAST_PACKET_S)
+        peers = [location.address for location in self._locations.values()]
+        replies = await gather_all(
+            self._call_agent(node, "has_clients", peers=peers, port=location.port, seconds=_TRAFFIC_SAMPLE_S)
+            for node, location in self._locations.items()
+        )
+        return frozenset(compress(self._locations, replies))
 
     async def _collect_probes(self, token: str, expected: frozenset[Pair]) -> frozenset[Pair]:
         """Return the expected pairs whose probe with this token has arrived."""

@@ -93,7 +93,7 @@ _LEADER_LINK_SHAPES = ("one-link", "bridge")
 """Shapes that cut links which only a leader uses all the time."""
 
 _MAX_ATTEMPTS = 200
-"""How many random grudges to try before giving up on cutting a link that is in use."""
+"""How many random choices to try before giving up on cutting a link that is in use."""
 
 _MINORITY_SHAPES = ("one", "minority-third", "leader", "leader-in-minority", "one-way", "deaf-leader")
 
@@ -203,7 +203,12 @@ class ClientsFault(NodeFault, frozen=True, kw_only=True):
     capability = Capability.CLIENTS
     choices = {"target": TARGET_WEIGHTS}
     injection = ClientPartition
-    silences_nodes = True
+    silences_nodes = follows_clients = True
 
     def resolve(self, view: ClusterView, random: Random) -> ClientPartition:
-        return ClientPartition(choose_nodes(self.target, view, random))
+        """Choose nodes of which a client uses at least one. Raises `NoTargetError` if the target has no such node."""
+        for _ in range(_MAX_ATTEMPTS):
+            nodes = choose_nodes(self.target, view, random)
+            if view.with_clients is None or view.with_clients.intersection(nodes):
+                return ClientPartition(nodes)
+        raise NoTargetError(f"no client uses a node that is up and matches the target {self.target}")

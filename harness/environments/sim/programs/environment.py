@@ -324,10 +324,16 @@ class ProgramEnvironment(SimulatedEnvironment):
         return next(reversed(self._nodes[node].host.output.list_last_lines()), None)
 
     async def find_active_links(self) -> frozenset[Pair]:
+        return frozenset(link for link in await self._watch_traffic() if CLIENTS not in link and link[0] != link[1])
+
+    async def find_nodes_with_clients(self) -> frozenset[Node]:
+        await self.sleep(_TRAFFIC_SAMPLE_S)  # until the connections of earlier requests for a status are closed
+        return frozenset(self.nodes) & {node for source, node in await self._watch_traffic() if source == CLIENTS}
+
+    async def _watch_traffic(self) -> list[Pair]:
         since_ns = self.now_ns()
         await self.sleep(_TRAFFIC_SAMPLE_S)
-        links = [link for link, time_ns in self._transport.last_sent_ns.items() if time_ns >= since_ns]
-        return frozenset(link for link in links if CLIENTS not in link and link[0] != link[1])
+        return [link for link, time_ns in self._transport.last_sent_ns.items() if time_ns >= since_ns]
 
     def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
         self._log_patterns, self._notify_log = patterns, notify

@@ -123,6 +123,7 @@ class SimEnvironment(SimulatedEnvironment):
         self.servers: dict[Node, SimServer] = {}
         self._traces: list[SimTraceFile] = []
         self._next_connection = 0
+        self._contacted: set[Node] = set()
         self._subscribers: dict[str, Callable[[Node, str, int], None]] = {}
         self._recording: Recording | None = None
         self.members = Members(self, system)
@@ -268,9 +269,13 @@ class SimEnvironment(SimulatedEnvironment):
     def admin_connections(self) -> AdminConnections:
         return AdminConnections(self._loop, self.network, self.servers)
 
+    async def find_nodes_with_clients(self) -> frozenset[Node]:
+        return frozenset(self._contacted)
+
     async def connect(self, node: Node, timeout_s: float) -> Connection:
         outcome = SimFuture()
         server = self.servers[node]
+        self._contacted.add(node)
         # The kernel accepts connections even while the process is stopped.
         self.network.send_to_node(
             node, lambda _: outcome.offer(None if server.is_running else "connection refused"), None
