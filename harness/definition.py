@@ -14,7 +14,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule, recorded_tuning
-from splitbrain.harness.nemesis.option import NemesisSpec, list_adapter_faults, parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, NemesisSpec, list_adapter_faults, parse_nemesis
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
     parse_scenario,
@@ -104,8 +104,9 @@ def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]
     With a single node, faults that need several are omitted. Raises `UsageError` if the user named such a fault.
     """
     system = SYSTEMS.find(test_options.system)
-    specs = parse_nemesis(test_options.nemesis, test_options.interval, list_adapter_faults(system))
-    is_explicit = test_options.nemesis != options.OPTIONS["nemesis"].default
+    is_explicit = test_options.nemesis is not None
+    text = DEFAULT if test_options.nemesis is None else test_options.nemesis
+    specs = parse_nemesis(text, test_options.interval, list_adapter_faults(system))
     if nodes == 1:
         if impossible := [
             spec.name for spec in specs if is_explicit and spec.named and fault_type(spec.name).needs_peers
@@ -124,10 +125,10 @@ def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]
 
 def _list_optional_faults(test_options: Options) -> tuple[str, ...] | UnsetType:
     """Return the value of `Test.optional_faults`."""
-    if test_options.nemesis != options.OPTIONS["nemesis"].default:
+    if test_options.nemesis is not None:
         return UNSET
     unsupported = list_unsupported(SYSTEMS.find(test_options.system), test_options.clock)
-    return tuple(name for name in test_options.nemesis.split(",") if name in unsupported) or UNSET
+    return tuple(name for name in DEFAULT.split(",") if name in unsupported) or UNSET
 
 
 def _select_nodes(test_options: Options) -> tuple[str, ...]:

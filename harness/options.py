@@ -21,7 +21,7 @@ from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.clock_modes import CLOCKS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.option import parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, parse_nemesis
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.untrusted import CodeName, Word
@@ -286,14 +286,15 @@ class Options(Settings, frozen=True, kw_only=True):
         ),
     ] = None
     nemesis: Annotated[
-        str,
+        str | None,
         Option(
-            "Faults, such as partition:one-way,clock:offset=2s,kill:leader:interval=9; or all, or none",
+            "Faults, such as partition:one-way,clock:offset=2s,kill:leader:interval=9; or all, or none. By default "
+            f"those of {DEFAULT} that the system allows",
             axis=True,
             has_commas=True,
             parse=_validate_nemesis,
         ),
-    ] = "partition,clock,kill,pause"
+    ] = None
     concurrency: Annotated[
         str | int,
         Option(

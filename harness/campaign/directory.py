@@ -63,7 +63,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     """The content of `campaign.json`, which determines the campaign's jobs.
 
     `failed` lists earlier failures, which are run first. `shard` is (index, count). For a merged campaign, `parts`
-    lists the shards that it was merged from.
+    lists the shards that it was merged from. `names_faults` is that of the plan as the user wrote it.
     """
 
     schema: Integer = SCHEMA
@@ -76,6 +76,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     parts: list[Shard] = []
     began: Timestamp
     version: str = VERSION
+    names_faults: bool = False
 
     def load_plan(self) -> Plan:
         """Return the plan, validated like one from a user. Raises `UsageError`."""
@@ -192,17 +193,20 @@ class CampaignDirectory:
             except OSError as error:
                 raise UsageError(f"{file}: {error.strerror}; splitbrain did not write it, so remove it") from None
 
-    def create_run_directory(self, job: Job, began: float, campaign: str) -> tuple[Path, Assignment]:
-        """Create the directory for the next attempt at a job, atomically with its `job.json` and `check.state`.
-
-        `campaign` is the name in the definition, since the campaign's directory may have been renamed.
-        """
+    def create_run_directory(self, job: Job, began: float, definition: Definition) -> tuple[Path, Assignment]:
+        """Create the directory for the next attempt at a job, atomically with its `job.json` and `check.state`."""
         attempt, path = 1, self.path / job.key
         while os.path.lexists(path):
             attempt += 1
             path = self.path / f"{job.key}.{attempt}"
         assignment = Assignment(
-            campaign=campaign, job=job.key, cell=job.cell, seed=job.seed, attempt=attempt, began=began
+            campaign=definition.campaign,  # the directory may have been renamed
+            job=job.key,
+            cell=job.cell,
+            seed=job.seed,
+            attempt=attempt,
+            began=began,
+            names_faults=definition.names_faults,
         )
         draft = self.path / f".{path.name}"
         try:

@@ -187,4 +187,4 @@ def _copy_directory(source: Path, target: Path) -> None:
 def _extract_shared_definition(definition: Definition) -> tuple[Any, ...]:
     """Return the parts of a definition that must be equal in all shards of a campaign."""
     plan = {name: value for name, value in definition.plan.items() if name not in _PER_SHARD_SETTINGS}
-    return plan, definition.cells, definition.seeds
+    return plan, definition.cells, definition.seeds, definition.names_faults

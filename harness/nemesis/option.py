@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 import re
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from itertools import combinations
 
 import msgspec
 
@@ -18,6 +20,8 @@ from splitbrain.harness.systems.faults import FAULT_NAME, list_custom_faults
 
 ALL = "all"
 NONE = "none"
+DEFAULT = "partition,clock,kill,pause"
+"""The faults of a run without `--nemesis`, as far as they are possible and need no layer."""
 _INTERVAL = "interval"
 _LASTING = "lasting"
 _QUOTED_PATTERN = rf"\b{ON}=/(?:\\.|[^/\\])*/(?=[,:]|\s*$)"
@@ -86,8 +90,7 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     # A fault that is named beside `all` replaces the one that `all` selects.
     named = {spec.name for spec in specs if spec.named}
     specs = [spec for spec in specs if spec.named or spec.name not in named]
-    names = [spec.name for spec in specs]
-    problems += [f"--nemesis {name}: duplicate fault" for name in dict.fromkeys(names) if names.count(name) > 1]
+    problems += _find_duplicates(specs)
     if lasting_problem := find_lasting_problem(specs):
         problems.append(f"--nemesis {text}: {lasting_problem}")
     if problems and re.search(rf":{ON}=[^/][^,:]*[,:]", text):
@@ -95,6 +98,26 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     if problems:
         raise UsageError("; ".join(problems))
     return tuple(specs)
+
+
+def list_alternatives(specs: Sequence[NemesisSpec]) -> list[NemesisSpec]:
+    """Return the recurring faults that take turns with another one of their type, as in `disk:lose,disk:torn`."""
+    recurring = [spec for spec in specs if not spec.lasting]
+    counts = Counter(spec.name for spec in recurring)
+    return [spec for spec in recurring if counts[spec.name] > 1]
+
+
+def _find_duplicates(specs: Sequence[NemesisSpec]) -> list[str]:
+    """Return an error message for each type of fault whose items cannot take turns."""
+    problems = {}
+    for one, other in combinations(specs, 2):
+        if one.name != other.name:
+            continue
+        if any(spec.lasting or fault_type(spec.name).has_trigger(spec.given) for spec in (one, other)):
+            problems[one.name] = f"duplicate fault; one that is {_LASTING} or triggered cannot alternate with another"
+        elif one.given == other.given:
+            problems[one.name] = "duplicate fault"
+    return [f"--nemesis {name}: {problem}" for name, problem in problems.items()]
 
 
 def find_lasting_problem(specs: Sequence[NemesisSpec]) -> str | None:

@@ -11,11 +11,12 @@ depend on the machine, and a seed must keep giving the same run, so there the li
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
@@ -125,18 +126,24 @@ class Cycle(Struct, frozen=True):
     so a partition that is slow to create is not shortened.
 
     A fault without evidence stays active beyond its planned end, until there is evidence or `unproved_until_ns` passes.
+    It then makes way for the first of its `alternatives`, which are faults of the same type with other options.
     """
 
     fault: RecurringFault
     on_s: float
     off_s: float
+    alternatives: tuple[RecurringFault, ...] = ()
     is_on: bool = False
     next_ns: int | None = 0
     """When the next operation is due; None while one is in progress."""
     unproved_until_ns: int | None = None
-    has_begun: bool = False
     deadlines: Deadlines = ENDLESS
     ended_count: int = 0
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the fault and each of its alternatives have been injected."""
+        return self.ended_count + self.is_on > len(self.alternatives)
 
     @property
     def is_unproved(self) -> bool:
@@ -186,23 +193,26 @@ class Cycle(Struct, frozen=True):
             return replace(self, next_ns=context.time_ns + _RETRY_NS)
         mean_s = self.off_s if self.is_on else self.on_s
         next_ns = context.time_ns + int((0.5 + context.random.random()) * mean_s * 1e9)
+        latest_ns = next_ns if self.has_begun else max(context.time_ns + _RETRY_NS, self.deadlines.end_ns)
         if self.is_on:
-            return replace(self, is_on=False, next_ns=next_ns, unproved_until_ns=None, ended_count=self.ended_count + 1)
+            following = build_cycle(*self.alternatives, self.fault)
+            return replace(
+                following, next_ns=min(next_ns, latest_ns), deadlines=self.deadlines, ended_count=self.ended_count + 1
+            )
         if isinstance(outcome, Skipped):  # try again when the fault would have ended
-            latest_ns = next_ns if self.has_begun else max(context.time_ns + _RETRY_NS, self.deadlines.end_ns)
             return replace(self, next_ns=min(next_ns, latest_ns))
         next_ns = min(next_ns, max(context.time_ns, self.deadlines.end_ns))
         until_ns = (
             min(next_ns + self.deadlines.extension_ns, self.deadlines.overtime_end_ns) if _is_unproved(event) else None
         )
-        return replace(self, is_on=True, next_ns=next_ns, unproved_until_ns=until_ns, has_begun=True)
+        return replace(self, is_on=True, next_ns=next_ns, unproved_until_ns=until_ns)
 
 
-def build_cycle(fault: RecurringFault) -> Cycle:
+def build_cycle(fault: RecurringFault, *alternatives: RecurringFault) -> Cycle:
     """Return the cycle of a fault, with mean on and off times derived from its interval, pace and rarity."""
     on_intervals, off_intervals = fault.fault.pace
     period = (on_intervals + off_intervals) * fault.rarity
-    return Cycle(fault, fault.interval_s * on_intervals, fault.interval_s * (period - on_intervals))
+    return Cycle(fault, fault.interval_s * on_intervals, fault.interval_s * (period - on_intervals), alternatives)
 
 
 # -- all kinds ---------------------------------------------------------------------------------------------------------
@@ -275,21 +285,23 @@ def fault_generator(
 
     With `limit_s`, each type is first due in the first half of the run, and none is repeated shortly before the end.
     """
-    share, half_s = 1 / (len(faults) + 1), math.inf if limit_s is None else limit_s / 2
-    first_s = tuple(min(fault.interval_s, half_s) * share * (position + 1) for position, fault in enumerate(faults))
-    return Interleaved(tuple(map(build_cycle, faults)), first_s, limit_s, is_adaptive=is_adaptive)
+    types = dict.fromkeys(fault.fault.name for fault in faults)
+    cycles = tuple(build_cycle(*(fault for fault in faults if fault.fault.name == name)) for name in types)
+    share, half_s = 1 / (len(cycles) + 1), math.inf if limit_s is None else limit_s / 2
+    first_s = tuple(min(cycle.fault.interval_s, half_s) * share * turn for turn, cycle in enumerate(cycles, 1))
+    return Interleaved(cycles, first_s, limit_s, is_adaptive=is_adaptive)
 
 
 class UntilProved(Struct, frozen=True):
     """Runs a generator for `seconds`, and then until there is evidence of every active fault.
 
-    Most faults produce evidence only while clients are running. The run is also extended for the `missing` fault types,
-    which have not been injected yet: by `Deadlines.patience_ns`, which starts again at `progress_ns` if adaptive.
+    Most faults produce evidence only while clients are running. The run is also extended for the faults of each type
+    that are still `missing`: by `Deadlines.patience_ns`, which starts again at `progress_ns` if adaptive.
     """
 
     seconds: float
     generator: Generator
-    missing: frozenset[str] = frozenset()
+    missing: Counter[str] = field(default_factory=Counter)
     unproved: frozenset[str] = frozenset()
     deadlines: Deadlines | None = None
     needed_ns: int = 0
@@ -323,7 +335,7 @@ class UntilProved(Struct, frozen=True):
     def _update_for_nemesis(self, context: Context, event: Event) -> UntilProved:
         """Return the generator after an operation of the nemesis. Until it completes, the fault counts as unproved.
 
-        A start that was not skipped removes the fault from `missing`.
+        A start that was not skipped removes one fault from `missing`.
         """
         name, is_complete = event.f.partition("-")[2], NEMESIS in context.free
         outcome = parse_outcome(event) if is_complete else None
@@ -334,7 +346,7 @@ class UntilProved(Struct, frozen=True):
             return replace(
                 self,
                 unproved=self.unproved | {name} if is_unproved else self.unproved - {name},
-                missing=self.missing - {name} if was_injected else self.missing,
+                missing=self.missing - Counter([name]) if was_injected else self.missing,
                 progress_ns=context.time_ns if was_injected or is_deferred else self.progress_ns,
             )
         has_ended = is_complete and (not isinstance(outcome, Continued) or outcome.lifted)

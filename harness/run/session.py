@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from random import Random
@@ -532,7 +533,7 @@ class Session:
             return TimeLimit(limit_s, operations)
         is_adaptive = self._policy.adapts_faults
         combined = AnyOf((operations, nemesis(random_schedule.fault_generator(faults, limit_s, is_adaptive))))
-        missing = frozenset(fault.fault.name for fault in faults)
+        missing = Counter(fault.fault.name for fault in faults)
         return random_schedule.UntilProved(limit_s, combined, missing, is_adaptive=is_adaptive)
 
     def _create_worker(self, thread: int) -> Worker:

@@ -6,11 +6,12 @@
 from __future__ import annotations
 
 import shlex
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
 from splitbrain.harness import options
+from splitbrain.harness.nemesis.option import DEFAULT
 from splitbrain.harness.options import OPTIONAL_SETTINGS, OPTIONS, Settings, declare, format_value, is_omitted
 from splitbrain.harness.systems.timeouts import Timeouts
 from splitbrain.harness.untrusted import Integer
@@ -29,9 +30,13 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     time_limit: float | None = None
     declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
 
-    def to_arguments(self) -> list[str]:
-        """Return the command-line arguments that make `splitbrain run` run this cell."""
-        return options.to_arguments(msgspec.structs.asdict(self))
+    def to_options(self, names_faults: bool) -> dict[str, Any]:
+        """Return the options that make `splitbrain run` run this cell.
+
+        A cell spells out the default list of faults. It is an option only if the plan `names_faults`.
+        """
+        cell = self if names_faults or self.nemesis != DEFAULT else msgspec.structs.replace(self, nemesis=None)
+        return {name: value for name, value in msgspec.structs.asdict(cell).items() if value is not None}
 
     def __str__(self) -> str:
         """Return the cell in one line: `sim nodes=5 nemesis=partition,kill`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
+from typing import Literal
 
 import msgspec
 
@@ -74,6 +75,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `is_fully_checked` is true for an invalid run that would be valid without the listed violations.
     - `system_version` is the version of the system under test, if it has its own.
     - `faults` counts the proven faults of each kind.
+    - `layers` names the faults for which the run asked for a layer, whether or not its machine could provide one.
     - `keeps` says which files remain after pruning: `all`, `results` or `row`.
     - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
     """
@@ -97,6 +99,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     command: Command = ""
     operations: Mapping[str, Count] = {}
     faults: Mapping[str, Count] = {}
+    layers: tuple[Literal["disk", "clock"], ...] = ()
     leader_changes: Count | None = None
     minority_leader_cuts: Count = 0
     majority_leader_cuts: Count = 0

@@ -75,6 +75,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     checks: Mapping[str, _Check] = {}
     operations: Mapping[str, Count] = {}
     faults: object = None
+    layers: tuple[Literal["disk", "clock"], ...] = ()
     leader_changes: Count | None = None
     seed: Integer | None = None
     version: str = ""

@@ -91,7 +91,9 @@ def read_record(run: Path) -> RunRecord:
     if problem is None and unreadable is not None and row.ended == "ended":
         problem = f"results.json: {unreadable}"
     if results is not None and problem is None:
-        row = msgspec.structs.replace(row, faults=results.proven_faults(), **_extract_baseline_fields(results))
+        row = msgspec.structs.replace(
+            row, faults=results.proven_faults(), layers=results.layers, **_extract_baseline_fields(results)
+        )
     return RunRecord(run=run, assignment=assignment, row=row, problem=problem)
 
 
@@ -152,6 +154,7 @@ def build_row_from_results(store: Path, run: Path, assignment: Assignment, facts
         command=results.command,
         operations=results.operations,
         faults=results.proven_faults(),
+        layers=results.layers,
         leader_changes=results.leader_changes,
         minority_leader_cuts=facts.minority_leader_cuts,
         majority_leader_cuts=facts.majority_leader_cuts,

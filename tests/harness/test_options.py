@@ -55,7 +55,7 @@ def test_every_option_is_a_marker_argument(name):
 def test_a_value_gets_from_a_flag_of_campaign_to_the_command_of_a_run(name):
     value = example_of(name)
     (cell,) = expand_cells(load_plan(None, PlanOptions(seeds="1", **{name: value}).to_plan_table()))
-    assert " ".join(to_arguments({name: value})) in " ".join(cell.to_arguments())
+    assert " ".join(to_arguments({name: value})) in " ".join(to_arguments(cell.to_options(names_faults=True)))
 
 
 @pytest.mark.parametrize("name", DERIVED_FIELDS)

@@ -7,7 +7,7 @@ passes only if every check is `valid`. This module does no I/O.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -22,9 +22,8 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_rate import runs_needed, upper_bound
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.option import NONE, parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, NONE, parse_nemesis
 from splitbrain.harness.nemesis.selection import missing_capabilities, select_layers
-from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
@@ -138,12 +137,12 @@ def evaluate_gate(
     )
 
 
-def list_required_faults(cell: Cell) -> Sequence[str]:
+def list_required_faults(cell: Cell, layers: Collection[str] = ()) -> Sequence[str]:
     """Return the faults that the runs of a cell must cover: the named ones, and for `all` those the environment
     supports.
 
     Faults that are impossible for the system or for a single node are not required. A fault that is unavailable only on
-    a particular machine is still required.
+    a particular machine is still required. `layers` are those that the runs recorded: only they know the adapter.
     """
     available = ENVIRONMENTS[cell.env].capabilities if cell.env in ENVIRONMENTS else frozenset(Capability)
     system = SYSTEMS.get(cell.system, System)  # never imports user code
@@ -151,8 +150,9 @@ def list_required_faults(cell: Cell) -> Sequence[str]:
         specs = parse_nemesis(cell.nemesis or NONE, interval_s=1.0, custom=None)
     except UsageError:  # the row does not come from a validated plan
         return []
-    is_default = cell.nemesis == OPTIONS["nemesis"].default  # its faults count as named, but ask for no layer
-    lacks = missing_capabilities(system, cell.clock, () if is_default else select_layers(system, cell.clock, specs))
+    if cell.nemesis != DEFAULT:  # that list asks for a layer only if the user wrote it
+        layers = {*layers, *select_layers(system, cell.clock, specs)}
+    lacks = missing_capabilities(system, cell.clock, layers)
     specs = tuple(spec for spec in specs if cell.nodes != 1 or not fault_type(spec.name).needs_peers)
     # a trigger may never fire
     specs = tuple(spec for spec in specs if spec.named or not fault_type(spec.name).is_triggered)
@@ -329,7 +329,7 @@ def _check_faults(rows: Sequence[Row], minimum: int) -> Finding:
         by_cell.setdefault(row.cell, []).append(row)
     missing = []
     for cell, group in by_cell.items():
-        for kind in list_required_faults(cell):
+        for kind in dict.fromkeys(list_required_faults(cell, {layer for row in group for layer in row.layers})):
             count = sum(row.faults.get(kind, 0) for row in group)
             if count < minimum:
                 missing.append(f"{kind} {count} times in {cell}")

@@ -33,7 +33,7 @@ from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.option import parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, parse_nemesis
 from splitbrain.harness.options import (
     MAX_SECONDS,
     MIXED_RATES,
@@ -182,6 +182,7 @@ def _build_key_field(option: Option) -> tuple[object, object]:
 _AXIS_FIELDS: dict[str, Any] = {
     **{name: _build_axis_field(option) for name, option in OPTIONS.items() if option.axis},
     "env": _build_axis_field(replace(OPTIONS["env"], default="sim")),
+    "nemesis": _build_axis_field(replace(OPTIONS["nemesis"], default=DEFAULT)),
 }
 _Axes: Any = create_model("_Axes", __base__=_StrictModel, **_AXIS_FIELDS)
 
@@ -373,6 +374,11 @@ class Plan(_StrictModel):
                 "give fewer seeds, cells or seconds, or a lower rate"
             )
         return self
+
+    @property
+    def names_faults(self) -> bool:
+        """Whether the user gave the axis `nemesis`. A recorded plan has every axis, so ask its `Definition` instead."""
+        return "nemesis" in self.axes.model_fields_set
 
     @property
     def uses_existing_hosts(self) -> bool:

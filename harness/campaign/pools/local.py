@@ -34,6 +34,7 @@ from splitbrain.harness.errors import (
     Interrupted,
     is_out_of_memory,
 )
+from splitbrain.harness.options import to_arguments
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.store import HISTORY, RESULTS
 from splitbrain.harness.stored_runs.files import Assignment
@@ -240,13 +241,14 @@ def run_task(task: Task, children: ChildProcesses) -> Row:
 
     A process that cannot be started is recorded as a crash.
     """
-    arguments = [*task.assignment.cell.to_arguments(), "--seed", str(task.assignment.seed)]
+    assignment = task.assignment
+    arguments = [*to_arguments(assignment.cell.to_options(assignment.names_faults)), "--seed", str(assignment.seed)]
     try:
         violation_marker.reserve(task.run)  # on a remote worker, the directory does not have it yet
         process_exit = run_process(arguments, task.run, task.store, task.limits, children)
     except OSError as error:  # the process could not be started
         process_exit = ProcessExit("crash", 0.0, str(error))
-    return record_exit(task.store, task.run, task.assignment, process_exit)
+    return record_exit(task.store, task.run, assignment, process_exit)
 
 
 def run_process(

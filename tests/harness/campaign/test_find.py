@@ -73,7 +73,7 @@ def test_a_copy_that_broke_off_is_the_newest_all_the_same(tmp_path, began, left)
     half = began(-1)
     if left != "nothing":
         definition = half.definition()
-        run, _ = half.create_run_directory(Job(0, definition.cells[0], 1), NOW - 5, definition.campaign)
+        run, _ = half.create_run_directory(Job(0, definition.cells[0], 1), NOW - 5, definition)
         (run / "job.json").write_text((run / "job.json").read_text()[: None if left == "a run" else 20])
     (half.path / "campaign.json").unlink()
     if left == "a run":
@@ -124,7 +124,7 @@ def test_a_damaged_campaign_does_not_block_a_later_one_or_another_plan(began):
 def test_a_damaged_merged_campaign_is_newer_than_its_runs(tmp_path, began):
     began(20)
     merged = began(10)
-    merged.create_run_directory(Job(0, merged.definition().cells[0], 1), NOW - 30, merged.name)
+    merged.create_run_directory(Job(0, merged.definition().cells[0], 1), NOW - 30, merged.definition())
     (merged.path / "campaign.json").write_text("")
     with pytest.raises(UsageError, match=r"no readable campaign.json"):
         judged(tmp_path)

@@ -204,7 +204,7 @@ def run_of(faults, seconds, missing=(), is_adaptive=False):
     """The main phase of such a run: a client that is always at work, and the nemesis."""
     reads = clients(Stagger(0.1, Calls(lambda random: Template("read", 1))))
     both = AnyOf((reads, nemesis(fault_generator(faults, seconds, is_adaptive))))
-    return UntilProved(seconds, both, frozenset(missing), is_adaptive=is_adaptive)
+    return UntilProved(seconds, both, Counter(list(missing)), is_adaptive=is_adaptive)
 
 
 @pytest.mark.parametrize("seed", range(10))

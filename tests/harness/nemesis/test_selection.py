@@ -11,14 +11,13 @@ from splitbrain.harness.definition import define
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.option import format_nemesis, parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, format_nemesis, parse_nemesis
 from splitbrain.harness.nemesis.selection import select_layers
-from splitbrain.harness.options import OPTIONS, Options
+from splitbrain.harness.options import Options
 from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
 
-DEFAULT = OPTIONS["nemesis"].default
 BOTH = {"disk", "clock"}
 NO_PTRACE = dict.fromkeys((Capability.CLOCK, Capability.CLOCK_RATE), "n1: no ptrace")
 
@@ -43,14 +42,15 @@ def select(tmp_path):
     ("nemesis", "system", "clock", "layers", "injected"),
     [
         ("all", "", "node", set(), set()),
-        (DEFAULT, "", "node", set(), set()),
+        (None, "", "node", set(), set()),
+        (DEFAULT, "", "node", {"clock"}, {"clock"}),
         ("kill,disk:lose", "", "node", {"disk"}, {"disk"}),
         ("all,disk,clock", "", "node", BOTH, BOTH),
         ("all", "include_faults = ['disk', 'clock']", "node", BOTH, BOTH),
-        (DEFAULT, "include_faults = ['disk', 'clock']", "node", {"clock"}, {"clock"}),
+        (None, "include_faults = ['disk', 'clock']", "node", {"clock"}, {"clock"}),
         ("kill", "include_faults = ['disk', 'clock']", "node", set(), set()),
         ("all", "", "libfaketime", set(), {"clock"}),
-        (DEFAULT, "", "monotonic", {"clock"}, {"clock"}),
+        (None, "", "monotonic", {"clock"}, {"clock"}),
         ("disk,clock", "raft", "node", set(), BOTH),
         ("disk,clock", "lacks = frozenset()", "node", set(), BOTH),
     ],
@@ -60,16 +60,17 @@ def test_a_layer_is_installed_only_on_request(select, nemesis, system, clock, la
     assert (selected, faults.keys() & BOTH) == (layers, injected)
 
 
-@pytest.mark.parametrize(("nemesis", "labels"), [("all", ["disk:lose", "clock:rate"]), (DEFAULT, ["clock"])])
+@pytest.mark.parametrize(("nemesis", "labels"), [("all", ["disk:lose", "clock:rate"]), (None, ["clock"])])
 def test_a_skipped_fault_says_how_to_include_it(select, nemesis, labels):
     _, _, skipped = select(nemesis)
     assert all("--nemesis all,disk,clock" in skipped[label] for label in labels)
 
 
 def test_an_impossible_layer_is_an_error_only_if_its_fault_was_named(select):
-    with pytest.raises(UsageError, match=r"--nemesis clock.*: not possible: n1: no ptrace$"):
-        select("all,clock", obstacles=NO_PTRACE)
-    for nemesis, label in (("all", "clock:step"), (DEFAULT, "clock")):
+    for nemesis in ("all,clock", DEFAULT):
+        with pytest.raises(UsageError, match=r"--nemesis clock.*: not possible: n1: no ptrace$"):
+            select(nemesis, obstacles=NO_PTRACE)
+    for nemesis, label in (("all", "clock:step"), (None, "clock")):
         _, faults, skipped = select(nemesis, "include_faults = ['clock']", obstacles=NO_PTRACE)
         assert ("clock" in faults, skipped[label]) == (False, "n1: no ptrace")
 
@@ -93,6 +94,12 @@ def test_a_fault_beside_all_replaces_its_entry_and_the_command_repeats_that():
 )
 def test_a_gate_requires_only_the_layered_faults_that_were_named(nemesis, required):
     assert BOTH.intersection(list_required_faults(Cell(env="local", system="redis", nemesis=nemesis))) == required
+
+
+def test_only_the_default_list_drops_the_faults_that_a_single_node_cannot_have():
+    assert [spec.name for spec in define(Options(env="sim", nodes=1), 1).nemesis] == ["clock", "kill", "pause"]
+    with pytest.raises(UsageError, match="partition"):
+        define(Options(env="sim", nodes=1, nemesis=DEFAULT), 1)
 
 
 def test_a_campaign_refuses_a_layer_on_attached_containers_before_it_starts():

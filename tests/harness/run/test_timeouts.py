@@ -16,6 +16,7 @@ from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.options import to_arguments
 from splitbrain.harness.replay.artefact import build_artefact, build_replay_test
 from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.node_files import remove_node_data
@@ -75,7 +76,7 @@ def test_a_bad_option_gets_one_line(command, value, capsys):
 def test_a_plan_passes_its_timeouts_to_each_run_and_allows_for_them():
     plan = load_plan(None, {"seeds": {"count": 1}, "startup_timeout_s": 600, "drop_data": True})
     (cell,) = expand_cells(plan)
-    assert "--startup-timeout 600 --drop-data" in " ".join(cell.to_arguments())
+    assert "--startup-timeout 600 --drop-data" in " ".join(to_arguments(cell.to_options(names_faults=True)))
     assert plan.choose_run_wall_s(Timeouts(startup_timeout=600).added_wait_s()) > 600 + plan.time_limit_s
     assert plan.choose_run_wall_s(DEFAULT_TIMEOUTS.added_wait_s()) == 300 + plan.time_limit_s
 

@@ -67,6 +67,15 @@ def test_an_accepted_failure_that_no_run_had_is_listed(rows):
     assert evaluate_gate([*rows.many(5), rows("invalid")], Gate(), accepting(STALE, LOST)).gone == [LOST]
 
 
+@pytest.mark.parametrize(
+    ("layers", "clock_faults", "passed"), [((), 0, True), (("clock",), 0, False), (("clock",), 1, True)]
+)
+def test_a_fault_that_the_adapter_includes_is_required(rows, layers, clock_faults, passed):
+    cell = msgspec.structs.replace(CELL, env="local", system="kv.py", nemesis="partition,clock,kill,pause")
+    faults = {"partition": 1, "kill": 1, "pause": 1, "clock": clock_faults}
+    assert evaluate_gate(rows.many(3, cell=cell, layers=layers, faults=faults), Gate()).passed == passed
+
+
 def test_known_failures_alone_show_nothing(rows):
     decision = evaluate_gate(rows.many(5, "invalid"), Gate(), accepting(STALE))
     assert decision.verdict is Verdict.UNKNOWN

@@ -20,6 +20,7 @@ from splitbrain.harness.definition import node_names
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import parse_nemesis
+from splitbrain.harness.options import to_arguments
 from splitbrain.harness.stored_runs.jobs import Cell, parse_run_command
 from splitbrain.harness.test import Test
 from support import ROOT
@@ -38,6 +39,10 @@ def mistakes(text, tmp_path, options=()):
     assert message.startswith(f"{path}: ")
     assert "\n" not in message
     return message
+
+
+def arguments_of(cell):
+    return to_arguments(cell.to_options(names_faults=True))
 
 
 def test_three_mistakes_are_all_named_with_their_paths_and_what_is_allowed(tmp_path):
@@ -201,10 +206,10 @@ def test_machines_are_handed_to_each_run_and_have_one_run_at_a_time():
     found = plan(axes={"env": ["sim", "ssh"], "nodes": [3, 5]}, hosts=hosts, jobs=4)
     *simulated, machines = expand_cells(found)
     assert [cell.hosts for cell in simulated] == [None, None]
-    assert " ".join(machines.to_arguments()).startswith("--env ssh ")
-    assert machines.to_arguments()[-2:] == ["--hosts", hosts]
+    assert " ".join(arguments_of(machines)).startswith("--env ssh ")
+    assert arguments_of(machines)[-2:] == ["--hosts", hosts]
     assert (found.parallelism, plan(jobs=4).parallelism) == (1, 4)
-    assert parse_run_command(" ".join(["splitbrain run", *machines.to_arguments(), "--seed 11"])) == (machines, 11)
+    assert parse_run_command(" ".join(["splitbrain run", *arguments_of(machines), "--seed 11"])) == (machines, 11)
 
 
 @pytest.mark.parametrize("mutant", [None, "Q1"])
@@ -216,7 +221,7 @@ def test_a_cell_is_read_back_from_the_command_that_a_run_names(mutant):
     cell, seed = parse_run_command(test.command())
     assert (cell.env, cell.nodes, cell.rate, cell.mutant, seed) == ("sim", 3, 20.0, mutant, 11)
     assert list(list_required_faults(cell)) == ["partition", "kill"]
-    assert parse_run_command(" ".join(["splitbrain run", *cell.to_arguments(), "--seed 11"])) == (cell, 11)
+    assert parse_run_command(" ".join(["splitbrain run", *arguments_of(cell), "--seed 11"])) == (cell, 11)
 
 
 @pytest.mark.parametrize("command", ["", "splitbrain run", "splitbrain run --env sim --seed x", "rm --env 1"])
