@@ -90,15 +90,8 @@ class OpenRegistry(Registry[type[T]]):
         return cast("type[T]", cls)
 
     def version_of(self, name: str) -> str:
-        """Return the version of a class: its `version` attribute, its package's version, or a checksum of its file.
-
-        Built-in classes have an empty version.
-        """
-        if name in self:
-            return ""
+        """Return the version of a class that is not built in: that of its package, or a checksum of its file."""
         cls = self.find(name)
-        if isinstance(declared := getattr(cls, "version", None), str):
-            return declared
         if not self.is_user_code(name) and (package := self.installed[name].dist) is not None:
             return package.version
         file = getattr(sys.modules[cls.__module__], "__file__", None)

@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.checks.bypass import describe_bypass
 from splitbrain.harness.checks.coverage import (
     ErrorShare,
     check_nemesis,
@@ -26,14 +27,17 @@ from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
+from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
-from splitbrain.harness.nemesis.selection import is_skipped
+from splitbrain.harness.nemesis.option import format_fault, list_alternatives
+from splitbrain.harness.nemesis.selection import is_skipped, select_layers
 from splitbrain.harness.stored_runs.legacy import Spellings
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.base import HasCaveats
+from splitbrain.harness.systems.checks import HasCaveats
+from splitbrain.harness.systems.program import Program
 from splitbrain.harness.test import Test
 
 _ALL_SKIPPED = Check(Verdict.UNKNOWN, "inconclusive: every fault that was requested had to be skipped")
@@ -49,7 +53,8 @@ class Results(msgspec.Struct, frozen=True):
     scheduled faults and operations are relative. `is_out_of_memory` is that of the check that gave the `reason`.
     `exits` lists the exits of nodes that no fault explains. `rounds` are those of a scenario. `ended_early` is the time
     in the history, in seconds, at which `--fail-fast` saw a violation. For simulated programs, `versions` are those of
-    Python and the libraries, and a failure `is_repeatable` if a second run had the same digest.
+    Python and the libraries, and a failure `is_repeatable` if a second run had the same digest. `layers` are those
+    that the faults need and the environment has, even if this machine lacks them. A gate requires their faults.
     """
 
     verdict: Verdict
@@ -65,6 +70,7 @@ class Results(msgspec.Struct, frozen=True):
     digest: str | None = None
     origin: Origin | None = None
     system_version: str = ""
+    programs: Mapping[str, Program] = {}
     lines: Mapping[str, int] = {}
     tested: str = ""
     errors: Sequence[ErrorShare] = ()
@@ -72,6 +78,7 @@ class Results(msgspec.Struct, frozen=True):
     spellings: Spellings = Spellings()
     is_out_of_memory: bool = False
     exits: Sequence[ExitRow] = ()
+    layers: Sequence[str] = ()
     rounds: Sequence[Round] | UnsetType = UNSET
     ended_early: float | UnsetType = UNSET
     versions: Mapping[str, str] | UnsetType = UNSET
@@ -105,16 +112,10 @@ def judge(
         "linearizable": check_history(test, events, _list_main_phase_ends(test, observations), on_violation),
         **_check_traces(test, observations),
         **cluster_checks,
-        "nemesis": _check_requested_faults(test, observations, faults),
-        "stats": check_stats(test, events, observations.blocking),
+        "nemesis": _check_requested_faults(test, observations, faults, events),
+        "stats": _check_bypass(test, events) or check_stats(test, events, observations.blocking),
     }
-    if any(map(observations.exit_policy.is_fatal_signal, exits)):
-        checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
-    if caveat := _find_caveat(test, events):
-        checks |= {name: _add_caveat(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
-    if observations.layer_failure is not None:
-        checks = _withdraw_violations(checks, observations.layer_failure)
-    checks |= _check_completeness(observations, checks)
+    checks = _amend_checks(checks, test, observations, events, exits)
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
@@ -131,6 +132,7 @@ def judge(
         faults=faults,
         exits=exit_rows(exits, observations.exit_policy),
         skipped=observations.skipped,
+        layers=_list_layers(test),
         leader_changes=leader_changes,
         seed=test.seed,
         version=test.version,
@@ -138,10 +140,30 @@ def judge(
         digest=observations.digest,
         origin=observations.origin,
         began_ns=observations.began_ns,
-        system_version=SYSTEMS.version_of(test.system),
+        system_version=observations.system_version,
+        programs=observations.programs,
         rounds=observations.rounds or UNSET,
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
     )
+
+
+def _amend_checks(
+    checks: dict[str, Check], test: Test, observations: RunObservations, events: Sequence[Event], exits: Sequence[Exit]
+) -> dict[str, Check]:
+    """Return the checks in the order of their importance, with what else is known about the run."""
+    if any(map(observations.exit_policy.is_fatal_signal, exits)):
+        checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
+    if caveat := _find_caveat(test, events):
+        checks |= {name: _add_caveat(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
+    if observations.layer_failure is not None:
+        checks = _withdraw_violations(checks, observations.layer_failure)
+    return checks | _check_completeness(observations, checks)
+
+
+def _list_layers(test: Test) -> list[str]:
+    system = SYSTEMS.find(test.system)
+    layers = select_layers(system, test.clock, test.nemesis)
+    return sorted(layers) if layers and not ENVIRONMENTS[test.environment].why_no_layers(system.service) else []
 
 
 def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]:
@@ -210,12 +232,27 @@ def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dic
     return {**checks, **withdrawn, "nemesis": Check(Verdict.UNKNOWN, f"inconclusive: {layer_failure}")}
 
 
-def _check_requested_faults(test: Test, observations: RunObservations, faults: Sequence[FaultRow]) -> Check:
+def _check_requested_faults(
+    test: Test, observations: RunObservations, faults: Sequence[FaultRow], events: Sequence[Event]
+) -> Check:
     """Return the row that says whether each fault of the test that is possible here took effect."""
-    names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, observations.skipped)]
+    names = [*{spec.name: None for spec in test.nemesis if not is_skipped(spec.name, observations.skipped)}]
     named = {spec.name for spec in test.nemesis if spec.named}
     patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
-    return check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED
+    check = check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED
+    counted = [fault for fault, row in zip(recorded_faults(events), faults, strict=True) if not row.unanswered]
+    for spec in list_alternatives(test.nemesis) if check.verdict is Verdict.VALID else ():
+        if not any(fault.name == spec.name and spec.given.items() <= fault.asked.items() for fault in counted):
+            return Check(Verdict.UNKNOWN, f"inconclusive: no {format_fault(spec.name, spec.given)} took effect")
+    return check
+
+
+def _check_bypass(test: Test, events: Sequence[Event]) -> Check | None:
+    """Return an unknown row if the clients did not need the nodes."""
+    if SYSTEMS.find(test.system).buffers_updates:
+        return None
+    reason = describe_bypass(test.nodes, events, test.new_workload().is_update)
+    return None if reason is None else Check(Verdict.UNKNOWN, reason)
 
 
 def _check_cluster(

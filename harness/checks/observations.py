@@ -14,6 +14,7 @@ from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.environments.base import Node, Origin, OutputRange
 from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.systems.client import Blocking
+from splitbrain.harness.systems.program import Program
 
 
 class Round(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -50,6 +51,7 @@ class RunObservations(msgspec.Struct):
     - `rounds`: the rounds of a scenario so far.
     - `ended_early_ns`: when `--fail-fast` saw a violation.
     - `main_phase_ends_ns`: when each main phase ended, if the time limit did not decide that.
+    - `programs` and `system_version`: what the nodes run, which is found out once the cluster has formed.
     """
 
     failure: str | None = None
@@ -75,3 +77,5 @@ class RunObservations(msgspec.Struct):
     rounds: Sequence[Round] = ()
     ended_early_ns: int | None = None
     main_phase_ends_ns: Sequence[int] = ()
+    programs: Mapping[Node, Program] = {}
+    system_version: str = ""

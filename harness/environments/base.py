@@ -505,6 +505,8 @@ class Environment(Machines, FaultActions, Connections):
     """Where nodes run. Create one for each run; `setup` and `teardown` bracket its use."""
 
     capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY}
+    image_ids: Sequence[str] = ()
+    """After `setup`: the digests of the system's own images, if nodes run in those."""
 
     def __init__(self, nodes: tuple[Node, ...], say: Callable[[str], None]) -> None:
         """`say` takes one-line notices for the user, such as what is being built."""

@@ -29,6 +29,7 @@ from splitbrain.harness.stored_runs.legacy import CURRENT_WORKLOAD, LEGACY_WORKL
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.builtin import values
+from splitbrain.harness.systems.program import Program
 from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer
 
 T = TypeVar("T")
@@ -80,6 +81,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     seed: Integer | None = None
     version: str = ""
     system_version: str = ""
+    programs: Mapping[str, Program] = {}
     lines: Mapping[RecordFile, Count] = {}
     command: Command = ""
     origin: Origin | None = None

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Collection, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
@@ -163,3 +164,18 @@ def validate_log_patterns(system: str, patterns: object, logs: Sequence[str]) ->
             raise UsageError(f"{where}: {short(repr(pattern))} is not a regular expression: {error}") from None
         if matches_empty_line:
             raise UsageError(f"{where}: {short(repr(pattern))} matches even an empty line; make it more specific")
+
+
+class HasCaveats(ABC):
+    """A second base class for an adapter whose system gives up its guarantees under some settings and faults.
+
+    It is separate from `System`, where a new name could clash with one in a user's adapter.
+    """
+
+    @classmethod
+    @abstractmethod
+    def find_caveat(cls, tuning: Mapping[str, str | int], fault: str, request: Mapping[str, object]) -> str | None:
+        """Return a warning if even correct nodes may violate safety under this fault; else None.
+
+        `request` has the fault's parameters. The warning is appended to the reason, and does not change the verdict.
+        """

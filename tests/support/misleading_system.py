@@ -98,6 +98,7 @@ CLIENTS = {kind.__name__: kind for kind in (Racy, *Racy.__subclasses__(), Typos)
 
 class Misleading(System):
     workloads = ("register", "cas-register", "counter")
+    buffers_updates = True
     settings = {"client": list(CLIENTS)}  # noqa: RUF012
 
     def command(self, node, nodes):

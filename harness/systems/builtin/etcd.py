@@ -6,16 +6,18 @@ Clients speak etcd's JSON gateway (https://etcd.io/docs/v3.4/dev-guide/api_grpc_
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from http.client import HTTPConnection
 from typing import ClassVar, TypeVar
 
 from msgspec import Struct, field, json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import cas_objects, values
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
+from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
@@ -23,7 +25,7 @@ _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation"
 T = TypeVar("T")
 
 
-class Etcd(System):
+class Etcd(InstalledSystem):
     """The system `etcd`. A serializable read is answered by the node itself, which may be behind.
 
     With `sync=no`, etcd never syncs its files, so a power failure loses acknowledged writes.
@@ -42,6 +44,7 @@ class Etcd(System):
         "isolation": tuple(_ISOLATION_LEVELS),
         "sync": ("yes", "no"),
     }
+    program_name = "etcd"
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
     election = b"became leader at term"
@@ -70,6 +73,10 @@ class Etcd(System):
         client.close()
         leader = names.get(status.leader)
         return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index)
+
+    def query_version(self, node: NodeLocation) -> str:
+        with closing(EtcdClient(node, timeout_s=choose_socket_timeout_s(self))) as client:
+            return client.post("maintenance/status", _Status).version
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> EtcdClient:
         guards_reads = self.tuning.get("isolation") != "snapshot-isolation"
@@ -185,3 +192,4 @@ class _Status(Struct, rename="camel"):
     raft_term: int
     raft_index: int
     leader: int = 0
+    version: str = ""

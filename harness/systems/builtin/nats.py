@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import socket
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, ClassVar
 from urllib.request import ProxyHandler, build_opener
@@ -17,10 +18,11 @@ from msgspec import Struct, json
 
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import cas_objects
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.client import Definite, Mismatch
+from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 if TYPE_CHECKING:
@@ -54,12 +56,13 @@ cluster {{ name: registers, listen: "0.0.0.0:{node.peer_port}", routes: [{routes
 """
 
 
-class Nats(System):
+class Nats(InstalledSystem):
     """The system `nats`."""
 
     about = "buckets and streams of NATS JetStream"
     workloads: ClassVar[Sequence[str]] = ("register", "cas-register", *cas_objects.WORKLOADS)
     settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("leader", "direct")}
+    program_name = "nats-server"
     packages: ClassVar[Sequence[str]] = ("nats-server",)
     libraries: ClassVar[Sequence[str]] = ("nats",)
     has_leader = True
@@ -93,6 +96,11 @@ class Nats(System):
             leader = stream.cluster.leader if len(nodes) > 1 else node.name
             return NodeStatus(leader == node.name, leader=leader or None, last=stream.state.last_seq)
         return None
+
+    def query_version(self, node: NodeLocation) -> str:
+        with socket.create_connection((node.address, node.port), choose_socket_timeout_s(self)) as connection:
+            greeting = connection.makefile("rb").readline()
+        return str(json.decode(greeting.removeprefix(b"INFO"))["version"])
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NatsClient:
         return NatsClient(node, direct=self.tuning["reads"] == "direct", timeout_s=choose_socket_timeout_s(self))

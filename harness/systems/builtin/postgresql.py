@@ -11,15 +11,17 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from typing import ClassVar
 
 from msgspec import json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import cas_objects, values
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.client import COUNTED, Versioned
+from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
@@ -32,8 +34,13 @@ _CONFLICTS = ("could not serialize access", "deadlock detected")
 
 _START = """
 set -e
-newest=$(printf '%s\\n' /usr/lib/postgresql/*/bin/postgres | sort -V | tail -n 1)
-PATH=${newest%/*}:$PATH
+# Debian keeps its servers out of PATH. The tools must be those of the server, which PATH may only link to.
+server=$(command -v postgres || printf '%s\\n' /usr/lib/postgresql/*/bin/postgres | sort -V | tail -n 1)
+[ -x "$server" ] || { echo 'postgres is not on PATH: install the Debian package postgresql'; exit 1; }
+PATH=$(dirname "$(readlink -f "$server")"):$PATH
+major=$("$server" --version | sed -E 's/[^0-9]*([0-9]+).*/\\1/')
+[ "$major" -ge 12 ] || { echo "$server is PostgreSQL $major: put version 12 or later first on PATH"; exit 1; }
+[ "$major" = 12 ] && keep=wal_keep_segments=64 || keep=wal_keep_size=1GB
 # PostgreSQL refuses to run as root. Where the kernel allows that, we become another user in a namespace of our own.
 # It must be one with an account, since initdb looks up its name.
 become="unshare --user --ipc --map-user=$(id -u postgres 2>/dev/null || id -u nobody)"
@@ -48,7 +55,7 @@ if [ ! -e data/PG_VERSION ]; then
 fi
 # A power failure during a start can leave an empty lock file, which PostgreSQL asks its operator to remove.
 [ -s data/postmaster.pid ] || rm -f data/postmaster.pid
-exec $become postgres -D data -p PORT -h '*' -k '' -c dynamic_shared_memory_type=mmap -c wal_keep_size=1GB OPTIONS
+exec $become "$server" -D data -p PORT -h '*' -k '' -c dynamic_shared_memory_type=mmap -c $keep OPTIONS
 """
 
 _INITIALIZE = """$become initdb -D data -U postgres --locale=C --no-sync
@@ -62,7 +69,7 @@ class PostgresError(Exception):
     """An error response from PostgreSQL, which has rolled the statement back."""
 
 
-class PostgreSQL(System):
+class PostgreSQL(InstalledSystem):
     """The system `postgresql`. The first node is the primary."""
 
     about = "a primary with streaming standbys"
@@ -78,6 +85,7 @@ class PostgreSQL(System):
         "isolation": tuple(_ISOLATION_LEVELS),
         "sync": ("yes", "no"),
     }
+    program_name = "postgres"
     packages: ClassVar[Sequence[str]] = ("postgresql",)
     has_leader = True
     definite = (PostgresError, ConnectionRefusedError)
@@ -105,6 +113,16 @@ class PostgreSQL(System):
         roles = session.query(_ROLE_QUERY)
         session.close()
         return NodeStatus(leads=[b"primary"] in roles, leader=nodes[0].name) if roles else None
+
+    def query_version(self, node: NodeLocation) -> str:
+        return self._query_value(node, "SHOW server_version").split()[0]
+
+    def locate_program(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> str:
+        return self._query_value(node, "SELECT setting || '/postgres' FROM pg_config WHERE name = 'BINDIR'")
+
+    def _query_value(self, node: NodeLocation, statement: str) -> str:
+        with closing(Session(node, choose_socket_timeout_s(self))) as session:
+            return session.query(statement)[0][0].decode()
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> PostgresClient:
         reads_from = node if self.tuning["reads"] == "standby" else nodes[0]

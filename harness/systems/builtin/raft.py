@@ -24,7 +24,7 @@ from msgspec import UNSET, UnsetType
 
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Connection, Connections, Node
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems.base import HasCaveats, NodeStatus, Problem, System
+from splitbrain.harness.systems.base import NodeStatus, Problem, System
 from splitbrain.harness.systems.builtin import cas_objects
 from splitbrain.harness.systems.builtin.cas_objects import CONTENDED, MAX_CAS_ATTEMPTS
 from splitbrain.harness.systems.builtin.raft_tuning import (
@@ -34,6 +34,7 @@ from splitbrain.harness.systems.builtin.raft_tuning import (
     random_tuning,
 )
 from splitbrain.harness.systems.builtin.values import WORKLOADS, transact_with_cas
+from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.client import COUNTED, Client, Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.systems.membership import member_node
 from splitbrain.raft_impl.mutants import MUTANTS

@@ -14,10 +14,11 @@ from typing import Any, ClassVar
 from msgspec import json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import cas_objects, values
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.client import Mismatch
+from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _SENTINEL = """
@@ -39,7 +40,7 @@ class RedisError(Exception):
     """An error reply from Redis, which has not executed the command."""
 
 
-class Redis(System):
+class Redis(InstalledSystem):
     """The system `redis`. The first node is the primary, unless Sentinel chooses another one."""
 
     about = "a primary with asynchronous replicas"
@@ -54,6 +55,7 @@ class Redis(System):
         "failover": ("no", "sentinel"),
         "sync": ("yes", "no"),
     }
+    program_name = "redis-server"
     packages: ClassVar[Sequence[str]] = ("redis-server",)
     has_leader = True
     election = b"MASTER MODE enabled"
@@ -96,6 +98,11 @@ class Redis(System):
         host, port, state, _ = details
         names = {(peer.address, peer.port): peer.name for peer in nodes}
         return NodeStatus(leader=names[host.decode(), port]) if state == b"connected" else None
+
+    def query_version(self, node: NodeLocation) -> str:
+        with closing(RedisConnection(node.address, node.port, choose_socket_timeout_s(self))) as connection:
+            lines = connection.execute("INFO", "server").decode().splitlines()
+        return str(dict(line.partition(":")[::2] for line in lines)["redis_version"])
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> RedisClient:
         return RedisClient(node, reads_here=self.tuning["reads"] == "replica", timeout_s=choose_socket_timeout_s(self))

@@ -17,10 +17,11 @@ from typing import Any, ClassVar
 from msgspec import json
 
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import cas_objects
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.client import COUNTED, Definite, Mismatch, Versioned
+from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _SRVR_SHARE = 0.2
@@ -39,13 +40,14 @@ admin.enableServer=false
 _JARS = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
 
 
-class ZooKeeper(System):
+class ZooKeeper(InstalledSystem):
     """The system `zookeeper`. A local read is answered by the server itself, which may be behind."""
 
     about = "the coordination service of Kafka, HBase and others"
     workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS)
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("sync", "local"), "rejoin": ("diff", "snapshot")}
+    program_name = "zookeeper.jar"
     packages: ClassVar[Sequence[str]] = ("zookeeper",)
     libraries: ClassVar[Sequence[str]] = ("kazoo",)
     has_leader = True
@@ -72,36 +74,50 @@ class ZooKeeper(System):
         ]
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
-        """Return what the node reports, with its leader: a follower does not name it, so the others are asked."""
+        """Return what the node reports, with its leader: a follower does not name it, so the others are asked.
+
+        A new leader reports the first zxid of its epoch, which is no transaction. Its followers keep reporting their
+        last transaction, but they answer only once they have all that the leader had at that zxid.
+        """
         timeout_s = self.status_timeout_s * _SRVR_SHARE
         mode, last = _query_server(node, timeout_s)
-        leads = mode != "follower"  # a single server is `standalone`
-        leading_peers = (peer.name for peer in nodes if peer != node and _is_leader(peer, timeout_s))
-        leader = node.name if leads else next(leading_peers, None)
-        return NodeStatus(leads, term=last >> 32, leader=leader, last=last)
+        if mode != "follower":  # a single server is `standalone`
+            return NodeStatus(leads=True, term=last >> 32, leader=node.name, last=last)
+        for peer in nodes:
+            if peer != node and (epoch := _query_leader_epoch(peer, timeout_s)) is not None:
+                return NodeStatus(term=epoch, leader=peer.name, last=max(last, epoch << 32))
+        return NodeStatus(term=last >> 32, last=last)
+
+    def query_version(self, node: NodeLocation) -> str:
+        return str(re.findall(r"version: ([\d.]+)", _send_srvr(node, choose_socket_timeout_s(self)))[0])
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> ZooKeeperClient:
         return ZooKeeperClient(node, syncs=self.tuning["reads"] == "sync", timeout_s=choose_socket_timeout_s(self))
 
 
-def _query_server(node: NodeLocation, timeout_s: float) -> tuple[str, int]:
-    """Return a server's mode and its last zxid, whose upper 32 bits are the epoch. Raises `OSError`."""
+def _send_srvr(node: NodeLocation, timeout_s: float) -> str:
     with socket.create_connection((node.address, node.port), timeout_s) as connection:
         connection.sendall(b"srvr")
         with connection.makefile("r") as answer:
-            text = answer.read()
+            return answer.read()
+
+
+def _query_server(node: NodeLocation, timeout_s: float) -> tuple[str, int]:
+    """Return a server's mode and its last zxid, whose upper 32 bits are the epoch. Raises `OSError`."""
+    text = _send_srvr(node, timeout_s)
     match = re.search(r"^Zxid: 0x(\w+)$.*^Mode: (\w+)$", text, re.MULTILINE | re.DOTALL)
     if match is None:
         raise ConnectionError(text)
     return match[2], int(match[1], 16)
 
 
-def _is_leader(node: NodeLocation, timeout_s: float) -> bool:
-    """Return whether the server reports that it is the leader; False if it cannot be reached."""
+def _query_leader_epoch(node: NodeLocation, timeout_s: float) -> int | None:
+    """Return the epoch in which the server leads; None if it does not, or cannot be reached."""
     try:
-        return _query_server(node, timeout_s)[0] == "leader"
+        mode, last = _query_server(node, timeout_s)
     except OSError:
-        return False
+        return None
+    return last >> 32 if mode == "leader" else None
 
 
 class ZooKeeperClient:

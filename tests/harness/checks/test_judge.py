@@ -316,6 +316,19 @@ def test_a_kind_that_came_with_all_may_fall_into_an_outage(named, expected):
     assert judge(structs.replace(a_test(), nemesis=specs), SERVED, made, 1).verdict == expected
 
 
+@pytest.mark.parametrize(("second", "expected"), [("one", Verdict.VALID), ("leader", Verdict.UNKNOWN)])
+def test_each_of_two_faults_that_alternate_must_take_place(second, expected):
+    specs = (NemesisSpec("kill", {}, 5.0), NemesisSpec("kill", {"target": second}, 5.0))
+    assert verdict(structs.replace(a_test(), nemesis=specs), SERVED, *WRITE, *KILL, *READ) == expected
+
+
+@pytest.mark.parametrize(("environment", "layers"), [("local", ["clock"]), ("attach", [])])
+def test_the_results_list_a_layer_that_only_the_machine_lacks(environment, layers):
+    specs = (NemesisSpec("clock", {}, 5.0, named=False),)
+    test = structs.replace(a_test(), system="etcd", clock="monotonic", environment=environment, nemesis=specs)
+    assert judge(test, RunObservations(skipped={"clock": "no ptrace"}), events(*WRITE), 1).layers == layers
+
+
 def test_a_cluster_that_never_served_before_the_first_fault_is_not_blamed_for_not_recovering():
     results = judge(a_test("kill"), RunObservations(unserved=[1]), events(*KILL, *WRITE), 1)
     assert results.verdict == Verdict.UNKNOWN

@@ -265,15 +265,3 @@ def test_a_program_that_does_not_run_is_reported_in_the_last_line(kv, command, c
     done = subprocess.run(command, capture_output=True, text=True, timeout=200)
     assert done.returncode == code
     assert (done.stdout if code == 2 else done.stderr).endswith(words)
-
-
-def test_versions_of_a_system_are_told_apart_by_its_file_or_by_what_it_says(tmp_path):
-    text = "from splitbrain import System\nclass Kv(System):\n    about = 'one'\n"
-    found = set()
-    for number, content in enumerate([text, text.replace("one", "two"), text + "    version = '7.1'\n"]):
-        path = tmp_path / f"kv{number}.py"
-        path.write_text(content)
-        found.add(SYSTEMS.version_of(str(path)))
-    assert len(found) == 3
-    assert "7.1" in found
-    assert SYSTEMS.version_of("etcd") == ""

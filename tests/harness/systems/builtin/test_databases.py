@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
+from splitbrain.harness.systems import SYSTEMS
 from support.sweeps import sweep
 
 DATABASES = {
@@ -63,6 +65,12 @@ def test_a_database_holds_in_a_partition(system, tmp_path):
     results = run(system, "local", tmp_path / "run", *options)
     assert results["verdict"] == "valid", results["reason"]
     assert results["operations"]["ok"] > 50
+    assert list(results["programs"]) == ["n1", "n2", "n3"]
+    for program in results["programs"].values():
+        assert Path(program["path"]).name == SYSTEMS[system].program_name
+        assert Path(program["path"]).is_file()
+        assert re.fullmatch(r"\d+(\.\d+)+", program["version"])
+        assert program["version"] == results["system_version"]
 
 
 @pytest.mark.slow

@@ -1,0 +1,147 @@
+"""Identify what a run tests: the program on its nodes, and the version by which a gate tells systems apart.
+
+The runs of a campaign differ in their addresses, paths, number of nodes, tuning and seed, and must have the same
+version. So the version never depends on the files of the run itself, but on those of a fixed, imaginary cluster.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import tempfile
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from inspect import getfile
+from pathlib import Path, PurePosixPath
+from typing import ClassVar
+
+import msgspec
+
+from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
+
+_DATA_SUFFIXES = (".cfg", ".cnf", ".conf", ".crt", ".env", ".ini", ".json", ".key", ".pem", ".properties", ".toml",
+                  ".txt", ".xml", ".yaml", ".yml")  # fmt: skip
+"""Such files are not programs, and may hold a secret or a time that differs in every run."""
+
+_CLUSTER_SIZES = (3, 5, 1)
+"""The first size that the adapter accepts is used."""
+
+_QUERY_TIMEOUT_S = 10.0
+
+
+class Program(msgspec.Struct, frozen=True):
+    """The version that a running node reports, and the path of its program; empty if that is not known."""
+
+    version: str
+    path: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.path}, version {self.version}" if self.path else f"version {self.version}"
+
+
+class InstalledSystem(System, ABC):
+    """An adapter for a program that the nodes' machines provide, in whichever version they have."""
+
+    program_name: ClassVar[str]
+    """The name of the program's file."""
+
+    @abstractmethod
+    def query_version(self, node: NodeLocation) -> str:
+        """Ask the running node for its version."""
+
+    def locate_program(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> str:
+        """Return the path of the program in the node's `command`; an empty string if that does not name it."""
+        for word in re.split(r"[\s:]", " ".join(self.command(node, nodes))):
+            if PurePosixPath(word).name == self.program_name:
+                return word if "/" in word else node.run(["sh", "-c", 'command -v "$0"', word]).stdout.strip()
+        return ""
+
+
+async def find_programs(environment: Environment, system: System) -> dict[Node, Program]:
+    """Return the program of each node that tells its version. The cluster must be healthy."""
+    if not isinstance(system, InstalledSystem):
+        return {}
+    from splitbrain.harness.systems.threads import in_client_thread  # simulated runs need no threads
+
+    locations = {node: environment.location(node) for node in environment.nodes}
+    runs_command = not (environment.is_formed or system.service or system.image)
+
+    def inspect(node: NodeLocation) -> Program:
+        path = system.locate_program(node, list(locations.values())) if runs_command else ""
+        return Program(system.query_version(node), path)
+
+    async def find(node: Node) -> Program | None:
+        with suppress(Exception):  # a subclass may need TLS or a password
+            return await in_client_thread(lambda: inspect(locations[node]), _QUERY_TIMEOUT_S)
+        return None
+
+    return {node: program for node, program in (await environment.on_all(environment.nodes, find)).items() if program}
+
+
+def describe_programs(programs: Mapping[Node, Program]) -> list[str]:
+    """Return a line for each distinct program, with its nodes unless all have the same."""
+    nodes: dict[Program, list[Node]] = {}
+    for node, program in programs.items():
+        nodes.setdefault(program, []).append(node)
+    return [f"{program} on {', '.join(group)}" if len(nodes) > 1 else str(program) for program, group in nodes.items()]
+
+
+def read_declared_version(cls: type[System]) -> str:
+    """Return the adapter's attribute `version`; an empty string if it has none."""
+    version = getattr(cls, "version", None)
+    return version if isinstance(version, str) else ""
+
+
+def derive_version(name: str, programs: Mapping[Node, Program], image_ids: Sequence[str]) -> str:
+    """Return the version of the system with this name, given what its nodes run.
+
+    For a built-in system that is the version of its program. For an adapter without a `version`, it is that of its
+    code, followed by `+` and a checksum of its programs and images if it has any.
+    """
+    versions = sorted({program.version for program in programs.values()})
+    if name in SYSTEMS:
+        return " and ".join(versions)
+    cls = SYSTEMS.find(name)
+    if declared := read_declared_version(cls):
+        return declared
+    # Whatever differs between two identical calls is random.
+    files = set(_list_programs(cls)) & set(_list_programs(cls))
+    images = {(system.image, system.upgrade_image) for system in _create_variants(cls)}
+    # If the tuning chooses the image, a run knows the content of only one.
+    parts = [*versions, *sorted(files), *(image_ids if len(images) < 2 else sorted(map(str, images)))]
+    checksum = sha256(repr(parts).encode()).hexdigest()[:8]
+    return f"{SYSTEMS.version_of(name)}+{checksum}" if parts else SYSTEMS.version_of(name)
+
+
+def _create_variants(cls: type[System]) -> Iterator[System]:
+    """Yield an adapter with the default settings, and one for each other value of a setting."""
+    for tuning in [{}, *({name: value} for name, values in cls.settings.items() for value in values[1:])]:
+        with suppress(Exception):  # the adapter may refuse a setting, and no run will then have it
+            yield cls(mutant=None, clock_base="monotonic", tuning=tuning)
+
+
+def _list_programs(cls: type[System]) -> Iterator[tuple[str, str]]:
+    """Yield the name and the text of each program in the `files` of an imaginary cluster, without local paths."""
+    if cls.files is System.files:
+        return
+    with tempfile.TemporaryDirectory(prefix="splitbrain-") as root:  # `files` might write to a node's directory
+        paths = {root, str(Path.cwd()), str(Path(getfile(cls)).resolve().parent), sys.executable} - {"/"}
+        local = "|".join(map(re.escape, sorted(paths, key=len, reverse=True)))
+        for system in _create_variants(cls):
+            for name, text in _list_files(system, root):
+                if not name.endswith(_DATA_SUFFIXES):
+                    yield name, re.sub(local, "", text)
+
+
+def _list_files(system: System, root: str) -> list[tuple[str, str]]:
+    """Return the files of all nodes of the first imaginary cluster that the adapter accepts."""
+    for size in _CLUSTER_SIZES:
+        nodes = [NodeLocation(f"n{n}", f"192.0.2.{n}", system.port, f"{root}/n{n}") for n in range(1, size + 1)]
+        with suppress(Exception):
+            return [(name, str(text)) for node in nodes for name, text in system.files(node, nodes).items()]
+    return []
