@@ -6,5 +6,5 @@ vDSO's clock functions to the stub. The stub adds the skew that the page describ
 and no process stays traced.
 
 The kernel still has the true time. So the daemon also answers system calls that ask for the time, and translates
-absolute deadlines.
+absolute deadlines, again whenever the clock is set.
 """

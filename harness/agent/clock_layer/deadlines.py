@@ -12,28 +12,34 @@ import errno
 import re
 import struct
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from ..launcher.seccomp import Abi, Action, Condition, Notification, Rule, SystemCall, argument_equals, argument_is_null
 from .installer import STUB_ADDRESS
 from .page import MONOTONIC, REALTIME, Generation
-from .skew import NS_PER_S
+from .skew import DRIFT_UNIT, NS_PER_S
 from .stub_x86_64 import SYMBOLS
 from .tracee import ARGUMENT_REGISTERS, ERESTARTNOHAND, ERESTARTNOINTR, ERESTARTSYS, hold_caller, read_memory
 from .vdso import SYSCALL_INSTRUCTION
 
 _FUTEX, _TIMER_SETTIME, _CLOCK_NANOSLEEP, _MQ_TIMEDSEND, _MQ_TIMEDRECEIVE = 202, 223, 230, 242, 243
-_TIMERFD_SETTIME, _FUTEX_WAITV, _FUTEX_WAIT = 286, 449, 455
+TIMERFD_SETTIME, _FUTEX_WAITV, _FUTEX_WAIT = 286, 449, 455
 _LOCK_PI, _WAIT_BITSET, _WAIT_REQUEUE_PI, _LOCK_PI2 = 6, 9, 11, 13
 _FUTEX_OPERATION_MASK, _FUTEX_CLOCK_REALTIME = 0x7F, 0x100
-_TIMER_ABSTIME = 0x1
+_TIMER_ABSTIME, _TIMER_CANCEL_ON_SET = 0x1, 0x2
+
+STUB_SYSCALL = range(
+    STUB_ADDRESS + SYMBOLS["repeat_system_call"],
+    STUB_ADDRESS + SYMBOLS["repeat_system_call"] + len(SYSCALL_INSTRUCTION),
+)
+"""The addresses of the stub's `syscall` instruction, whose calls the filter does not report."""
 
 _TIMESPEC = struct.Struct("=qq")
 _FRAME = struct.Struct("=16s16s8q")
 """`struct frame` of stub.c."""
-_RED_ZONE_SIZE = 128
+RED_ZONE_SIZE = 128
 """So much below the stack pointer belongs to the running function."""
 _NEVER_S = 2**63 // NS_PER_S
 """The kernel treats a deadline from here on as one that never comes."""
@@ -48,18 +54,30 @@ class TimedCall(NamedTuple):
     conditions: tuple[Condition, ...]
     """When the call has this form."""
     deadline_argument: int
-    clock: int | Callable[[Notification], int | None]
-    """The clock, or how to find it. None means that the call names a timer that does not exist."""
+    clock: int | Callable[[int, int], int | None]
+    """The clock, or how to find it from the thread and the timer."""
     restart_error: int
     """How the kernel treats the call when a signal interrupts it."""
     timeout_result: int | None = -errno.ETIMEDOUT
     """None for a call that does not wait, but sets a timer. Its argument has an interval before the deadline."""
 
+    @property
+    def is_timer(self) -> bool:
+        return self.timeout_result is None
+
+    def find_clock(self, thread: int, arguments: Sequence[int]) -> int | None:
+        """Return the clock of such a call; None if its timer does not exist. Raises OSError."""
+        return self.clock if isinstance(self.clock, int) else self.clock(thread, ctypes.c_int(arguments[0]).value)
+
+    def is_cancelled_on_set(self, arguments: Sequence[int]) -> bool:
+        """Return whether such a call asks to be told when the clock is set."""
+        return self.number == TIMERFD_SETTIME and bool(arguments[1] & _TIMER_CANCEL_ON_SET)
+
 
 def _list_timed_calls(clocks: Collection[int]) -> Iterator[TimedCall]:
     is_absolute = argument_equals(1, _TIMER_ABSTIME, _TIMER_ABSTIME)
     yield TimedCall(_TIMER_SETTIME, is_absolute, 2, _find_timer_clock, ERESTARTNOINTR, None)
-    yield TimedCall(_TIMERFD_SETTIME, is_absolute, 2, _find_timerfd_clock, ERESTARTNOINTR, None)
+    yield TimedCall(TIMERFD_SETTIME, is_absolute, 2, _find_timerfd_clock, ERESTARTNOINTR, None)
     yield TimedCall(_MQ_TIMEDSEND, (), 4, REALTIME, ERESTARTSYS)
     yield TimedCall(_MQ_TIMEDRECEIVE, (), 4, REALTIME, ERESTARTSYS)
     yield TimedCall(_FUTEX, argument_equals(1, _LOCK_PI, _FUTEX_OPERATION_MASK), 3, REALTIME, ERESTARTNOINTR)
@@ -100,17 +118,16 @@ class TimedCalls:
         )
 
 
-def _find_timer_clock(notification: Notification) -> int | None:
-    timer = ctypes.c_int(notification.arguments[0]).value
-    timers = Path(f"/proc/{notification.thread}/timers").read_text(encoding="ascii")
+def _find_timer_clock(thread: int, timer: int) -> int | None:
+    timers = Path(f"/proc/{thread}/timers").read_text(encoding="ascii")
     match = re.search(rf"^ID: {timer}$.*?^ClockID: (-?\d+)", timers, re.MULTILINE | re.DOTALL)
     return int(match[1]) if match else None
 
 
-def _find_timerfd_clock(notification: Notification) -> int | None:
-    descriptors = Path(f"/proc/{notification.thread}/fdinfo")
+def _find_timerfd_clock(thread: int, timer: int) -> int | None:
+    descriptors = Path(f"/proc/{thread}/fdinfo")
     try:
-        details = (descriptors / str(ctypes.c_int(notification.arguments[0]).value)).read_bytes()
+        details = (descriptors / str(timer)).read_bytes()
     except FileNotFoundError:
         descriptors.stat()  # raises if it is /proc that is missing, and not the descriptor
         return None
@@ -119,63 +136,73 @@ def _find_timerfd_clock(notification: Notification) -> int | None:
 
 
 class Deadline(NamedTuple):
-    """What a call has asked for."""
+    """When a wait ends or a timer expires, and the interval of a periodic timer."""
 
     clock: int
-    shown_ns: int
-    interval: bytes
-    """The `struct timespec` of a periodic timer. Like all relative times, it is not scaled."""
+    time_ns: int
+    interval_ns: int = 0
+
+    def translate(self, generation: Generation) -> Deadline:
+        """Convert from the node's clock to the true one."""
+        skew = generation.skews[self.clock]
+        time_ns = skew.translate_deadline(self.time_ns, time.clock_gettime_ns(self.clock))
+        interval_ns = -(-self.interval_ns * DRIFT_UNIT // (DRIFT_UNIT + skew.drift))  # rounded up, so never to 0
+        return Deadline(self.clock, min(max(1, time_ns), _NEVER_S * NS_PER_S), min(interval_ns, _NEVER_S * NS_PER_S))
 
 
-def read_deadline(notification: Notification, form: TimedCall, generation: Generation) -> Deadline | None:
-    """Return the deadline of a call; None if the kernel can have the call as it is. Raises OSError."""
-    clock = form.clock if isinstance(form.clock, int) else form.clock(notification)
-    if clock is None or clock not in generation.skews or generation.skews[clock].is_zero:
+def pack_time(time_ns: int) -> bytes:
+    """Return a `struct timespec`."""
+    return _TIMESPEC.pack(*divmod(time_ns, NS_PER_S))
+
+
+def read_generation(thread: int, stack: int) -> int:
+    """Return the setting of the clock by which a thread's wait in the stub was translated. Raises OSError."""
+    generation: int = _FRAME.unpack(read_memory(thread, stack, _FRAME.size))[4]
+    return generation
+
+
+def read_deadline(notification: Notification, form: TimedCall, clocks: Collection[int]) -> Deadline | None:
+    """Return the deadline of a call; None if it does not depend on one of these clocks. Raises OSError."""
+    clock = form.find_clock(notification.thread, notification.arguments)
+    if clock is None or clock not in clocks:
         return None
-    size = _TIMESPEC.size * (2 if form.timeout_result is None else 1)
+    size = _TIMESPEC.size * (2 if form.is_timer else 1)
     try:
+        time.clock_gettime_ns(clock)  # An alarm clock needs hardware, and the kernel refuses the call without it.
         data = read_memory(notification.thread, notification.arguments[form.deadline_argument], size)
     except OSError as error:
-        if error.errno == errno.EFAULT:
+        if error.errno in (errno.EFAULT, errno.EINVAL):
             return None
         raise
-    seconds, nanoseconds = _TIMESPEC.unpack(data[-_TIMESPEC.size :])
-    is_valid = 0 <= seconds < _NEVER_S and 0 <= nanoseconds < NS_PER_S
-    if not is_valid or seconds == nanoseconds == 0:  # Zero disarms a timer, and has passed on every clock.
+    times = list(_TIMESPEC.iter_unpack(data))
+    if not all(seconds >= 0 and 0 <= nanoseconds < NS_PER_S for seconds, nanoseconds in times):
         return None
-    return Deadline(clock, seconds * NS_PER_S + nanoseconds, data[: -_TIMESPEC.size])
+    *interval_ns, time_ns = (seconds * NS_PER_S + nanoseconds for seconds, nanoseconds in times)
+    # Zero disarms a timer, and has passed on every clock.
+    return Deadline(clock, time_ns, *interval_ns) if 0 < time_ns < _NEVER_S * NS_PER_S else None
 
 
-def repeat_with_true_deadline(
-    notification: Notification, form: TimedCall, deadline: Deadline, generation: Generation
-) -> None:
+def repeat_with_true_deadline(notification: Notification, form: TimedCall, true: Deadline, generation: int) -> None:
     """Answer a call by making its thread, which must have the stub, repeat it. Raises OSError."""
-    try:
-        now_ns = time.clock_gettime_ns(deadline.clock)
-    except OSError:  # An alarm clock needs hardware, and the kernel refuses the call without it.
-        notification.continue_call()
-        return
-    true_ns = generation.skews[deadline.clock].translate_deadline(deadline.shown_ns, now_ns)
-    true_ns = min(max(1, true_ns), _NEVER_S * NS_PER_S)
-    is_timer = form.timeout_result is None
-    seconds_left = 0 if is_timer else max(0, (true_ns - now_ns) // NS_PER_S)
+    is_timer = form.is_timer
+    seconds_left = 0 if is_timer else max(0, (true.time_ns - time.clock_gettime_ns(true.clock)) // NS_PER_S)
     with hold_caller(notification) as tracee:
         registers = tracee.get_registers()
         frame = _FRAME.pack(
-            deadline.interval,
-            _TIMESPEC.pack(*divmod(true_ns - seconds_left * NS_PER_S, NS_PER_S)),
+            pack_time(true.interval_ns),
+            pack_time(true.time_ns - seconds_left * NS_PER_S),
             seconds_left,
             _IMPOSSIBLE_RESULT if is_timer else form.timeout_result,
-            generation.number,
+            generation,
             form.number,
             *(registers.rdx, registers.r10, registers.r8, registers.rip),
         )
-        registers.rsp -= _RED_ZONE_SIZE + len(frame)
+        registers.rsp -= RED_ZONE_SIZE + len(frame)
         tracee.write(registers.rsp, frame)
         argument = registers.rsp if is_timer else registers.rsp + _TIMESPEC.size
         setattr(registers, ARGUMENT_REGISTERS[form.deadline_argument], argument)
         # The thread now looks as if the stub's call had been interrupted. The kernel restarts that call, or ends it
         # with EINTR if a signal has arrived that would have ended the program's own.
-        registers.rip = STUB_ADDRESS + SYMBOLS["repeat_system_call"] + len(SYSCALL_INSTRUCTION)
+        registers.rip = STUB_SYSCALL.stop
         registers.rax = -form.restart_error
         tracee.set_registers(registers)

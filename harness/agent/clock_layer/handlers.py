@@ -6,11 +6,13 @@ import ctypes
 import errno
 import struct
 from collections.abc import Callable
+from functools import partial
 
 from ..launcher.seccomp import Abi, Action, Notification, Rule, SystemCall, argument_equals, called_from, run_in_thread
 from .deadlines import TimedCalls, read_deadline, repeat_with_true_deadline
 from .installer import DUP, PAGE_DESCRIPTOR, STUB_ADDRESS, StubInstaller, name_program
-from .page import PAGE_SIZE, REALTIME, SharedPage
+from .page import PAGE_SIZE, REALTIME, WALL_CLOCKS, SharedPage
+from .pending import PendingDeadlines
 from .tracee import write_memory
 from .vdso import Vdso
 
@@ -18,6 +20,7 @@ _X32 = 0x40000000
 _EXECVE_AND_EXECVEAT = {Abi.X86_64: (59, 322, _X32 | 520, _X32 | 545), Abi.I386: (11, 358)}
 _EXEC_CALLS = tuple(SystemCall(abi, number) for abi, numbers in _EXECVE_AND_EXECVEAT.items() for number in numbers)
 _DUP = SystemCall(Abi.X86_64, DUP)
+_IO_URING_SETUP = SystemCall(Abi.X86_64, 425)
 _GETTIMEOFDAY, _TIME, _CLOCK_GETTIME = (SystemCall(Abi.X86_64, number) for number in (96, 201, 228))
 _TWO_LONGS, _LONG = struct.Struct("=qq"), struct.Struct("=q")
 _UTC_TIMEZONE = struct.pack("=ii", 0, 0)
@@ -33,13 +36,26 @@ class ClockLayer:
         self.page = SharedPage(skews_monotonic, self._vdso.own_address + self._vdso.clock_gettime_offset)
         self._installer = StubInstaller(self._vdso, report)
         self._timed_calls = TimedCalls(self.page.skewed_clocks)
+        self._limitations: set[str] = set()
+        self._pending = PendingDeadlines(self.page, self._limitations.add)
+        self._was_skewed = False
+
+    def set_clock(self, **setting: float) -> None:
+        """Skew the clocks as `SharedPage.set_clock` does, and correct the pending waits and timers."""
+        self.page.set_clock(**setting)
+        self._was_skewed |= not self.page.current.skews[REALTIME].is_zero
+        self._pending.correct()
+
+    def list_limitations(self) -> list[str]:
+        """Return why a skew may have had effects on the node that a wrong clock does not have on Linux."""
+        return sorted(self._limitations) if self._was_skewed else []
 
     def list_rules(self) -> list[Rule]:
         """Return the rules of the filter."""
         from_stub = called_from(STUB_ADDRESS, PAGE_SIZE)
         return [
             *self._timed_calls.list_rules(exemption=from_stub),
-            *(Rule(call) for call in (*_EXEC_CALLS, _GETTIMEOFDAY, _TIME)),
+            *(Rule(call) for call in (*_EXEC_CALLS, _GETTIMEOFDAY, _TIME, _IO_URING_SETUP)),
             Rule(_DUP, argument_equals(0, PAGE_DESCRIPTOR)),
             Rule(_CLOCK_GETTIME, from_stub, Action.ALLOW),
             *(Rule(_CLOCK_GETTIME, argument_equals(0, clock)) for clock in self.page.skewed_clocks),
@@ -57,6 +73,9 @@ class ClockLayer:
                 notification.return_descriptor(self.page.descriptor)
             except OSError as error:
                 notification.return_error(error.errno or errno.EIO)
+        elif notification.call == _IO_URING_SETUP:  # its requests pass through shared memory, unseen by any filter
+            self._limitations.add("it uses io_uring, whose deadlines the clock layer cannot translate")
+            notification.continue_call()
         elif notification.call in (_GETTIMEOFDAY, _TIME, _CLOCK_GETTIME):
             self._attempt("a clock read", notification, lambda: self._answer_read(notification))
         else:
@@ -75,17 +94,20 @@ class ClockLayer:
 
     def _translate_deadline(self, notification: Notification) -> None:
         form, generation = self._timed_calls.identify(notification), self.page.current
-        deadline = read_deadline(notification, form, generation)
+        deadline = read_deadline(notification, form, generation.skews)
         # A program without the stub has the true time, and was reported when it started.
         if deadline is None or self._installer.find_vdso(notification.thread) is None:
             notification.continue_call()
             return
-        run_in_thread(
-            self._attempt,
-            "a deadline",
-            notification,
-            lambda: repeat_with_true_deadline(notification, form, deadline, generation),
-        )
+        if deadline.clock in WALL_CLOCKS and form.is_cancelled_on_set(notification.arguments):
+            self._limitations.add("it uses TFD_TIMER_CANCEL_ON_SET, which the clock layer cannot emulate")
+        true = deadline.translate(generation)
+        self._pending.add(notification, form, deadline, true, generation.number)
+        if generation.skews[deadline.clock].is_zero:
+            notification.continue_call()
+        else:
+            repeat = partial(repeat_with_true_deadline, notification, form, true, generation.number)
+            run_in_thread(self._attempt, "a deadline", notification, repeat)
 
     def _answer_read(self, notification: Notification) -> None:
         """Answer a system call that asks for the time."""

@@ -149,19 +149,19 @@ struct frame {
 
 /* Make the system call that is in the registers, and return to behind the program's own `syscall` instruction.
  *
- * A long wait is made a second at a time. If the clock was set meanwhile, the program's own call starts again, and is
- * translated anew. Otherwise a wait that began while the clock was an hour behind would outlast the fault by an hour.
+ * If a wait times out and the clock was set meanwhile, the program's own call starts again, and is translated anew.
+ * pending.py then ends the wait early. A long wait is made a second at a time, in case that has missed the thread.
  * Like the instruction that it stands for, this changes only rax, rcx and r11, which holds the flags.
  */
 __attribute__((naked)) void repeat_system_call(void) {
     __asm__("1:  syscall\n"
             "    cmp %c[timeout_result](%%rsp), %%rax\n"
             "    jne 3f\n"
-            "    decq %c[seconds_left](%%rsp)\n"
-            "    js 3f\n"
             "    mov %c[generation](%%rsp), %%rcx\n"
             "    cmp shared_page + %c[page_generation](%%rip), %%rcx\n"
             "    jne 2f\n"
+            "    decq %c[seconds_left](%%rsp)\n"
+            "    js 3f\n"
             /* Wait for another second. */
             "    incq %c[seconds](%%rsp)\n"
             "    mov %c[number](%%rsp), %%rax\n"

@@ -165,10 +165,23 @@ class Tracee:
         finally:
             self._request(_SET_SIGNAL_MASK, ctypes.sizeof(mask), ctypes.byref(mask))
 
+    @contextmanager
+    def borrowed(self) -> Iterator[None]:
+        """Allow `make_system_call` in a thread that `hold_thread` has stopped."""
+        with self.signals_blocked():
+            saved = self.get_registers()
+            try:
+                yield
+            finally:
+                # The kernel restarts an interrupted call only on its way from such a stop, not from the end of a call.
+                self.set_registers(saved)
+                self.interrupt()
+                self.resume()
+
     def make_system_call(self, instruction: int, number: int, *arguments: int) -> int:
         """Let the thread make a system call with the `syscall` instruction at an address. Raises OSError.
 
-        The thread must be at the end of another system call, with its signals blocked.
+        The thread must be `borrowed`, or at the end of another system call with its signals blocked.
         """
         saved = self.get_registers()
         registers = Registers.from_buffer_copy(saved)
@@ -189,6 +202,49 @@ class Tracee:
 
 _thread_locks: weakref.WeakValueDictionary[int, threading.Lock] = weakref.WeakValueDictionary()
 _thread_locks_guard = threading.Lock()
+_awaited_threads: set[int] = set()
+"""The threads that `hold_thread` has interrupted, and that have not stopped yet."""
+_LOCK_POLL_S = 0.002
+
+
+def _find_lock(thread: int) -> threading.Lock:
+    """Return the lock for tracing a thread, which can have only one tracer."""
+    with _thread_locks_guard:
+        return _thread_locks.setdefault(thread, threading.Lock())
+
+
+@contextmanager
+def hold_thread(thread: int) -> Iterator[Tracee]:
+    """Hold a thread wherever it is. Raises PermissionError if it cannot be traced."""
+    with _find_lock(thread):
+        tracee = Tracee(thread)
+        try:
+            tracee.interrupt()
+            _awaited_threads.add(thread)
+            try:
+                tracee.wait()
+            finally:
+                _awaited_threads.discard(thread)
+            registers = tracee.get_registers()
+            if registers.orig_rax >= 0 and registers.rax == -errno.EINTR:  # as epoll_wait does after any stop
+                registers.rax = -ERESTARTNOHAND
+                tracee.set_registers(registers)
+            yield tracee
+        finally:
+            tracee.release()
+
+
+@contextmanager
+def _lock_caller(notification: Notification) -> Iterator[None]:
+    """Take the lock of a call's thread. If `hold_thread` has it, the thread cannot stop until the call is answered."""
+    lock = _find_lock(notification.thread)
+    while not lock.acquire(timeout=_LOCK_POLL_S):
+        if notification.thread in _awaited_threads:
+            notification.return_error(ERESTARTNOINTR)
+    try:
+        yield
+    finally:
+        lock.release()
 
 
 @contextmanager
@@ -197,10 +253,7 @@ def hold_caller(notification: Notification) -> Iterator[Tracee]:
 
     Raises ProcessLookupError also if the thread has left the call, and PermissionError if it cannot be traced.
     """
-    # A thread can have only one tracer, and a call that a signal has restarted is reported a second time.
-    with _thread_locks_guard:
-        lock = _thread_locks.setdefault(notification.thread, threading.Lock())
-    with lock:
+    with _lock_caller(notification):  # a call that a signal has restarted is reported a second time
         if not notification.is_waiting():
             raise ProcessLookupError
         if not notification.thread:

@@ -60,8 +60,9 @@ class Daemon:
         directory = self._options.directory
         _write_executable(directory / EXECUTABLE)
         verbs: layer_rpc.Verbs = {
-            "set_clock": lambda **setting: self._require_clock().page.set_clock(**setting),
+            "set_clock": lambda **setting: self._require_clock().set_clock(**setting),
             "read_clock": lambda: self._require_clock().page.read_evidence(),
+            "limitations": lambda: self._require_clock().list_limitations(),
             "problems": self._problems.copy,
             "stop": self._stop,
         }

@@ -190,6 +190,35 @@ static void wait_in_threads(long duration_ms, const char *name) {
     while (started) pthread_join(threads[--started], NULL);
 }
 
+/* Arm a periodic timer in a thread that then exits. Print the node's time and the count at each expiration. */
+static struct itimerspec schedule;
+static int ticker;
+
+static void *arm_ticker(void *is_posix) {
+    timer_t timer;
+    if (is_posix) timer_create(chosen_clock, NULL, &timer), timer_settime(timer, TIMER_ABSTIME, &schedule, NULL);
+    else timerfd_settime(ticker, TFD_TIMER_ABSTIME, &schedule, NULL);
+    return NULL;
+}
+
+static void tick(long interval_ms, const char *way) {
+    pthread_t thread;
+    siginfo_t signal;
+    long count, start_ns = now_ns(chosen_clock), is_posix = !strcmp(way, "timer");
+    sigaddset(&alarm_signal, SIGALRM);
+    sigprocmask(SIG_BLOCK, &alarm_signal, NULL);
+    ticker = timerfd_create(chosen_clock, 0);
+    schedule = (struct itimerspec){from_ns(interval_ms * NS_PER_MS), from_ns(start_ns + interval_ms * NS_PER_MS)};
+    pthread_create(&thread, NULL, arm_ticker, (void *)is_posix);
+    pthread_join(thread, NULL);
+    if (!strcmp(way, "replaced")) timerfd_settime(ticker, 0, &(struct itimerspec){.it_value = {0, 300 * NS_PER_MS}}, NULL);
+    puts("ready");
+    for (;;) {
+        if (is_posix ? sigwaitinfo(&alarm_signal, &signal) < 0 : read(ticker, &count, sizeof count) < 0) exit(errno);
+        printf("%ld %ld\n", (now_ns(chosen_clock) - start_ns) / NS_PER_MS, is_posix ? 1L + signal.si_overrun : count);
+    }
+}
+
 /* -- Signals -- */
 
 static volatile long signal_count;
@@ -244,6 +273,14 @@ int main(int count, char **arguments) {
     } else if (!strcmp(mode, "wait")) { /* CLOCK MILLISECONDS [WAY] */
         chosen_clock = atoi(arguments[2]);
         wait_in_threads(atol(arguments[3]), count > 4 ? arguments[4] : NULL);
+    } else if (!strcmp(mode, "tick")) { /* CLOCK MILLISECONDS WAY */
+        chosen_clock = atoi(arguments[2]);
+        tick(atol(arguments[3]), arguments[4]);
+    } else if (!strcmp(mode, "io-uring")) {
+        syscall(SYS_io_uring_setup, 1, (char[120]){0});
+    } else if (!strcmp(mode, "cancel-on-set")) {
+        int flags = TFD_TIMER_ABSTIME | TFD_TIMER_CANCEL_ON_SET;
+        timerfd_settime(timerfd_create(CLOCK_REALTIME, 0), flags, &(struct itimerspec){.it_value = {1, 0}}, NULL);
     } else if (!strcmp(mode, "execute-in-thread")) { /* PROGRAM ARGUMENTS... */
         pthread_create(&thread, NULL, execute, arguments + 2);
         pause();
