@@ -91,8 +91,8 @@ def try_command(
         is_right = code == VALID
         terminal.document({"system": system_class.name, "right": is_right, "steps": findings, "logs": logs})
     else:
-        shared = {name: getattr(test_options, name) for name in ("env", "nodes", "workload", "system", "tuning")}
-        words = options_table.to_arguments(shared | test.timeout_options)
+        shared = {name: getattr(test_options, name) for name in (*options, "system")}
+        words = options_table.to_arguments(shared | {"nodes": len(test.nodes)})
         terminal.lines([f"{'log':{_NAME_WIDTH}} {log}" for log in logs])
         terminal.lines([_format_conclusion(findings, shlex.join(["splitbrain", "run", *words]))])
     raise Exit(code)
