@@ -124,10 +124,17 @@ def format_crash_rule(signal: str) -> str:
     return f"a node crashed with {signal}"
 
 
+def format_panic_rule(status: int, kind: str) -> str:
+    """Return the rule in the signature of a panic or an uncaught exception. It must never change either."""
+    return f"a node exited with code {status} after {kind}"
+
+
 def is_recovery_failure_of_crash(failure: Signature, crash: Signature) -> bool:
     """Return whether `failure` is that of a cluster which did not recover from the same kind of exit as `crash`."""
     if (failure.checker, crash.checker) != ("recovery", "exits"):
         return False
+    if panic := re.match(r"(a node exited with code \d+ )after ", crash.rule):
+        return f"{failure.rule} ".startswith(panic[1])
     return any(
         failure.rule.startswith((f"a node was ended by {signal}", f"a node exited with code {status}"))
         for status, signal in CRASH_SIGNALS.items()

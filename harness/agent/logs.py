@@ -9,11 +9,14 @@ import json
 import os
 import re
 import time
-from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 
-from .processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, MAX_LINE_BYTES, find_gap, lock_log
+from .measurements import MAX_LAST_LINES, ProcessExit
+from .panics import MAX_OUTPUT_BYTES, add_output
+from .processes.supervisor import EXIT_POSITIONS_FILE, HEAD_BYTES, MAX_GAP_BYTES, MAX_LINE_BYTES, find_gap, lock_log
 
 _LAST_LINES_BYTES = 1 << 14
 _MAX_LOG_BACKLOG_BYTES = 1 << 20
@@ -42,18 +45,43 @@ def count_printed_bytes(path: Path) -> int:
         return 0
 
 
-def read_last_lines(path: Path, before: int | None = None) -> list[str]:
-    """Return the last non-empty lines of the log, or those before a position; [] if they are gone or unreadable."""
+def _read_end(path: Path, start: int, before: int | None, max_bytes: int) -> str:
+    """Return the end of what the log has between two positions; an empty string if it is gone or unreadable."""
     try:
         with _open_log(path) as (descriptor, end, removed):
             end = end if before is None else min(end, before)
             offset = end if end <= HEAD_BYTES else end - removed
             if end > HEAD_BYTES >= offset:
-                return []
-            text = os.pread(descriptor, min(offset, _LAST_LINES_BYTES), max(0, offset - _LAST_LINES_BYTES))
+                return ""
+            size = max(0, min(offset, end - start, max_bytes))
+            return os.pread(descriptor, size, offset - size).decode(errors="replace")
     except OSError:
-        return []
-    return [line.strip() for line in text.decode(errors="replace").split("\n") if line.strip()]
+        return ""
+
+
+def read_last_lines(path: Path, before: int | None = None) -> list[str]:
+    """Return the last non-empty lines of the log, or those before a position; [] if they are gone or unreadable."""
+    return [line.strip() for line in _read_end(path, 0, before, _LAST_LINES_BYTES).split("\n") if line.strip()]
+
+
+@cache  # exits are polled, and the log may lose their output later
+def _add_output_between(ending: ProcessExit, path: Path, start: int, end: int, silent_ms: int) -> ProcessExit:
+    return add_output(ending, _read_end(path, start, end, MAX_OUTPUT_BYTES), silent_ms / 1000)
+
+
+def add_logged_output(exits: Sequence[ProcessExit], path: Path) -> list[ProcessExit]:
+    """Return the exits, each with what its process printed to this log, unless it has its own last lines."""
+    positions: dict[int, list[int]] = {}
+    with suppress(OSError, ValueError):
+        for line in path.with_name(EXIT_POSITIONS_FILE).read_text(encoding="ascii").splitlines():
+            pid, start, end, silent_ms = map(int, line.split())
+            positions[pid] = [start, end, silent_ms]
+    return [
+        _add_output_between(ending, path, *positions[ending.pid])
+        if ending.pid in positions
+        else ending._replace(last_lines=ending.last_lines or tuple(read_last_lines(path)[-MAX_LAST_LINES:]))
+        for ending in exits
+    ]
 
 
 def find_matches(lines: Iterable[bytes], patterns: Collection[str]) -> dict[str, str]:

@@ -20,9 +20,8 @@ from typing import Any
 from . import disk_space, libfaketime, mounts
 from .background import PERIOD_S, resident_kilobytes
 from .layers import FaultLayers, find_obstacles
-from .logs import LogFollower, TraceFollower, count_printed_bytes, read_last_lines
+from .logs import LogFollower, TraceFollower, add_logged_output, count_printed_bytes, read_last_lines
 from .measurements import (
-    MAX_LAST_LINES,
     NO_ROLE,
     CpuQuota,
     DiskCounts,
@@ -45,7 +44,7 @@ from .processes.commands import NodeCommands
 from .processes.exec_supervisor import CommandResult
 from .processes.pid_file import Process
 from .processes.procfs import read_cpu_quota, read_process_state
-from .processes.supervisor import EXIT_POSITIONS_FILE, read_log, shorten_log
+from .processes.supervisor import read_log, shorten_log
 from .processes.systemd import open_node_process
 from .processes.tree import NodeProcess, RoleTrees
 
@@ -457,12 +456,7 @@ class Agent:
 
     def endings(self) -> list[ProcessExit]:
         """Return the exits of the node's process that no agent caused, each with the last lines before it."""
-        exits, log = self._node.unexpected_exits(), self._directory / _LOG_FILE
-        positions = _read_exit_positions(self._directory / EXIT_POSITIONS_FILE) if exits else {}
-        return [
-            ending._replace(last_lines=tuple(read_last_lines(log, positions.get(ending.pid))[-MAX_LAST_LINES:]))
-            for ending in exits
-        ]
+        return add_logged_output(self._node.unexpected_exits(), self._directory / _LOG_FILE)
 
     def last_words(self) -> str | None:
         """Return the last line of the node's log; None if the log is empty or missing.
@@ -508,11 +502,3 @@ def _read_counts(path: Path) -> dict[str, int]:
 def _select_fields(kind: type[QueueCounts | DiskCounts], counts: Mapping[str, int]) -> dict[str, int]:
     """Return the counts for which the measurement class has a field."""
     return {name: count for name, count in counts.items() if name in kind._fields}
-
-
-def _read_exit_positions(path: Path) -> dict[int, int]:
-    """Return the position in the log at which each process exited, by pid; nothing if the file cannot be read."""
-    try:
-        return {int(pid): int(position) for pid, position in map(str.split, path.read_text("ascii").splitlines())}
-    except (OSError, ValueError):
-        return {}

@@ -9,10 +9,10 @@ import msgspec
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exits import Exit, ExitPolicy
-from splitbrain.harness.checks.liveness import crash_violation
+from splitbrain.harness.checks.liveness import crash_violation, format_exception_suffix
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
 from splitbrain.harness.escape import short
-from splitbrain.harness.signature import format_crash_rule
+from splitbrain.harness.signature import format_crash_rule, format_panic_rule
 
 _CAUSE_PATTERNS = (r"(?i)\bpanic", r"(?i)assert|invariant|terminate called", r"(?i)\bfatal\b|got signal|sanitizer")
 """What programs print when they crash, most telling first. The last line is often part of a stack trace."""
@@ -64,8 +64,8 @@ def check_exits(
     patterns = (*fatal_patterns, *_CAUSE_PATTERNS)
     detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), patterns)
     crashes = [
-        _build_signal_failure(node_exit, patterns)
-        if policy.is_fatal_signal(node_exit)
+        _build_crash_failure(node_exit, patterns)
+        if policy.is_fatal(node_exit)
         else Failure(str(node_exit), "", crash_violation(node_exit))
         for node_exit in exits
         if policy.is_failure(node_exit) and node_exit not in doubtful
@@ -83,13 +83,15 @@ def check_exits(
     return Check(Verdict.VALID, f"{_describe_exit(exits[0])}{more}; {why}", detail)
 
 
-def _build_signal_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
-    """Return the failure for a crash signal. Log lines vary too much to be part of its signature."""
-    lines = crash.last_lines
+def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
+    """Return the failure for a crash signal or a panic. Log lines vary too much to be part of its signature."""
+    lines, rule = crash.last_lines, format_crash_rule(str(crash.crash_signal))
+    if (panic := crash.ending.panic) is not None:
+        lines = [panic.message]
+        exception = format_exception_suffix(panic.message) if panic.kind.endswith("exception") else ""
+        rule = format_panic_rule(crash.ending.code, panic.kind) + exception
     output = f": {short(lines[_find_cause(lines, patterns)], _MAX_LINE_LENGTH)}" if lines else "; it printed nothing"
-    violation = DescribedViolation(
-        format_crash_rule(str(crash.crash_signal)), crash.ending.role or "", time_ns=crash.latest_ns
-    )
+    violation = DescribedViolation(rule, crash.ending.role or "", time_ns=crash.latest_ns)
     return Failure(f"{_describe_exit(crash)}{output}", "", violation)
 
 
@@ -99,6 +101,10 @@ def _describe_exit(node_exit: Exit) -> str:
     who = node_exit.node if node_exit.ending.role is None else f"{node_exit.node} ({node_exit.ending.role})"
     if node_exit.crash_signal is not None:
         how = f"crashed with {node_exit.crash_signal} (status {ending.code})"
+    elif ending.panic is not None:
+        how = f"crashed with {ending.panic.kind} (status {ending.code})"
+    elif ending.is_out_of_memory:
+        how = f"ran out of memory (status {ending.code})"
     elif ending.signal is not None:
         how = f"was ended by {ending.signal} (status {ending.code})"
     else:

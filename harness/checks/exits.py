@@ -43,7 +43,7 @@ class Exit(msgspec.Struct, frozen=True):
     @property
     def crash_signal(self) -> str | None:
         """The signal, such as SIGSEGV, that the process or the child of its shell got for a bug of its own."""
-        return CRASH_SIGNALS.get(self.ending.code)
+        return None if self.ending.is_out_of_memory else CRASH_SIGNALS.get(self.ending.code)
 
     @property
     def last_lines(self) -> Sequence[str]:
@@ -112,16 +112,25 @@ class ExitPolicy(msgspec.Struct, frozen=True):
 
     def is_expected(self, node_exit: Exit) -> bool:
         """Return whether the adapter declares the exit's signal or status."""
-        return node_exit.crash_signal in self.expected or node_exit.ending.code in self.expected
+        return CRASH_SIGNALS.get(node_exit.ending.code) in self.expected or node_exit.ending.code in self.expected
 
     def is_fatal_signal(self, node_exit: Exit) -> bool:
         """Return whether the exit fails the run because of its signal."""
         return self.fails_on_signals and node_exit.crash_signal is not None and not self.is_expected(node_exit)
 
+    def is_fatal_panic(self, node_exit: Exit) -> bool:
+        """Return whether the exit fails the run because of its panic, and would not without one."""
+        is_forbidden = self.is_strict and node_exit.is_crash
+        return node_exit.ending.panic is not None and not is_forbidden and not self.is_expected(node_exit)
+
+    def is_fatal(self, node_exit: Exit) -> bool:
+        """Return whether the exit fails the run even if the system's nodes may exit."""
+        return self.is_fatal_signal(node_exit) or self.is_fatal_panic(node_exit)
+
     def is_failure(self, node_exit: Exit) -> bool:
         """Return whether the exit fails the run."""
         is_forbidden = self.is_strict and node_exit.is_crash and not self.is_expected(node_exit)
-        return is_forbidden or self.is_fatal_signal(node_exit)
+        return is_forbidden or self.is_fatal(node_exit)
 
     def find_external(self, exits: Sequence[Exit]) -> list[Exit]:
         """Return the exits that must have an outside cause, because nodes of this system never exit in that way."""

@@ -151,7 +151,7 @@ def _amend_checks(
     checks: dict[str, Check], test: Test, observations: RunObservations, events: Sequence[Event], exits: Sequence[Exit]
 ) -> dict[str, Check]:
     """Return the checks in the order of their importance, with what else is known about the run."""
-    if any(map(observations.exit_policy.is_fatal_signal, exits)):
+    if any(map(observations.exit_policy.is_fatal, exits)):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if caveat := _find_caveat(test, events):
         checks |= {name: _add_caveat(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}

@@ -127,12 +127,12 @@ def recovery_failures(problem: str, keys: Sequence[Key], limit_s: float, last_ev
 def _format_exit_rule(ending: ProcessExit) -> str:
     """Return the signature's rule for a node's exit, such as `a node exited with code 1`, with any exception class."""
     how = f"was ended by {ending.signal}" if ending.signal else f"exited with code {ending.code}"
-    return f"a node {how}{_format_exception_suffix(ending)}"
+    return f"a node {how}{format_exception_suffix(ending.words)}"
 
 
-def _format_exception_suffix(ending: ProcessExit) -> str:
-    """Return a space and the exception class named in the node's last log line, or an empty string."""
-    match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", ending.words or "")
+def format_exception_suffix(line: str | None) -> str:
+    """Return a space and the exception class named in a log line, or an empty string."""
+    match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", line or "")
     return f" {match[0]}" if match else ""
 
 
@@ -186,7 +186,7 @@ def crash_violation(crash: Exit) -> DescribedViolation:
     code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
     legacy_rule = f"{rule} {without_details(ending.words or '')}".strip()
     return DescribedViolation(
-        f"{rule}{code}{_format_exception_suffix(ending)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule
+        f"{rule}{code}{format_exception_suffix(ending.words)}", time_ns=crash.latest_ns, legacy_rule=legacy_rule
     )
 
 

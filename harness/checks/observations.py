@@ -39,6 +39,7 @@ class RunObservations(msgspec.Struct):
     - `lacked_members_under_lasting_faults`: whether a membership change was still unfinished by then.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `interference`: what another process did to the nodes.
+    - `recovery_obstacle`: a side effect of the faults that may explain a failure to recover.
     - `blocking`: the client methods that blocked their event loop.
     - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
     - `traces`: the directory of the Raft traces; None if the system writes none.
@@ -61,6 +62,7 @@ class RunObservations(msgspec.Struct):
     lacked_members_under_lasting_faults: bool = False
     skipped: Mapping[str, str] = {}
     interference: str | None = None
+    recovery_obstacle: str | None = None
     blocking: Blocking = Blocking()
     digest: str | None = None
     origin: Origin | None = None

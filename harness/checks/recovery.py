@@ -35,6 +35,13 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
     active. It is unknown if the cluster cannot be blamed, for example because the run was aborted or a fault was not
     healed.
     """
+    check = _check_liveness(test, observations, events)
+    if check.verdict is Verdict.INVALID and observations.recovery_obstacle is not None:
+        return Check(Verdict.UNKNOWN, f"recovery was not tested: {observations.recovery_obstacle}", check.reason)
+    return check
+
+
+def _check_liveness(test: Test, observations: RunObservations, events: Sequence[Event]) -> Check:
     if observations.failure is not None:
         return Check(Verdict.UNKNOWN, f"the run was aborted: {observations.failure}")
     for fault in recorded_faults(events):

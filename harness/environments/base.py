@@ -440,6 +440,10 @@ class Machines(Runtime):
         """
         return None
 
+    async def find_recovery_obstacle(self) -> str | None:
+        """Return a side effect of the faults that may keep even a correct cluster from recovering; else None."""
+        return None
+
     def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
         """Return the ranges of bytes that each node printed while the disk layer gave it errors or corrupted data."""
         return {}
@@ -512,6 +516,8 @@ class Environment(Machines, FaultActions, Connections):
         """`say` takes one-line notices for the user, such as what is being built."""
         self.nodes = nodes
         self.say = say
+        self.address_changes = 0
+        """How often a node's address has changed. Clients that were created earlier may have the wrong one."""
 
     @property
     def admin_connections(self) -> Connections:

@@ -170,20 +170,29 @@ class Driver:
 
 
 class Worker:
-    """Owns one thread's client, which is opened on demand and discarded after an indeterminate operation."""
+    """Owns one thread's client, which is opened on demand and discarded after an indeterminate operation.
+
+    It is also replaced when `count_address_changes` grows, since it has the addresses with which it was created.
+    """
 
     def __init__(
-        self, new_client: Callable[[], Client], carry_out: Callable[[Client, Event], Awaitable[Completion]]
+        self,
+        new_client: Callable[[], Client],
+        carry_out: Callable[[Client, Event], Awaitable[Completion]],
+        count_address_changes: Callable[[], int] = lambda: 0,
     ) -> None:
         self._new_client = new_client
         self._carry_out = carry_out
+        self._count_address_changes = count_address_changes
+        self._address_changes = 0
         self._client: Client | None = None
         self._open_error = ""
 
     @property
     def is_prepared(self) -> bool:
-        """Whether a client is open."""
-        return self._client is not None and getattr(self._client, "is_open", True)
+        """Whether a client with the current addresses is open."""
+        is_open = self._client is not None and getattr(self._client, "is_open", True)
+        return is_open and self._address_changes == self._count_address_changes()
 
     async def prepare(self) -> None:
         """Open a client if none is open. This can be slow, so it is not counted as part of an operation.
@@ -193,6 +202,7 @@ class Worker:
         if self.is_prepared:
             return
         self.close()
+        self._address_changes = self._count_address_changes()
         client = self._new_client()
         try:
             await client.open()

@@ -392,6 +392,7 @@ class Session:
     async def _collect_observations(self, workers: Sequence[Worker]) -> None:
         """Close the clients, and record node exits, the stall limit, and the client methods that blocked."""
         await self._collect_exits()
+        self.observations.recovery_obstacle = await self.environment.find_recovery_obstacle()
         for worker in workers:  # before teardown, since a client may contact its node when it closes
             worker.close()
         self.observations.blocking = await self.environment.call_adapter(self.system.finish)
@@ -544,7 +545,11 @@ class Session:
         """Return the worker of a thread. Threads are assigned to nodes round-robin."""
         node, limit_s = self.test.nodes[thread % len(self.test.nodes)], self.test.operation_timeout_s
         carry_out = self._workload.carry_out if self.test.operations is None else self._execute_scripted
-        return Worker(lambda: self.environment.create_client(self.system.open_client, node, limit_s), carry_out)
+        return Worker(
+            lambda: self.environment.create_client(self.system.open_client, node, limit_s),
+            carry_out,
+            lambda: self.environment.address_changes,
+        )
 
     async def _execute_scripted(self, client: Client, operation: Event) -> Completion:
         """Execute a scripted operation. Raises `UsageError` if the workload does not understand it."""

@@ -44,7 +44,9 @@ KEPT_PATTERNS_FILE = "kept-patterns.json"
 """A file beside the log with regular expressions. The first line that matches each is never removed from the log."""
 
 EXIT_POSITIONS_FILE = "ends.positions"
-"""A file beside the log with a line for each exit of a command: its pid, and how many bytes were printed by then."""
+"""A file beside the log with a line for each exit of a command: its pid, how many bytes were printed by its start and
+by its exit, and for how many milliseconds nothing had been printed by then.
+"""
 
 
 def lock_log(descriptor: int, is_exclusive: bool = False) -> None:
@@ -119,13 +121,24 @@ def shorten_log(path: str | os.PathLike[str], patterns: Sequence[str] = ()) -> N
             log.truncate()
 
 
-def _record_exit_position(pid: int, path: str) -> None:
-    """Append to `EXIT_POSITIONS_FILE`, if possible, so that the last lines of a process survive its restart."""
+def _measure_log(path: str) -> tuple[int, float]:
+    """Return how many bytes were printed so far, and how many seconds ago the last was; zeros if it is unreadable."""
     with suppress(OSError), open(path, "rb") as log:
         lock_log(log.fileno())
         _, removed = find_gap(os.pread(log.fileno(), MAX_GAP_BYTES, HEAD_BYTES))
-        with open(os.path.join(os.path.dirname(path), EXIT_POSITIONS_FILE), "a", encoding="ascii") as file:
-            file.write(f"{pid} {os.fstat(log.fileno()).st_size + removed}\n")
+        status = os.fstat(log.fileno())
+        return status.st_size + removed, time.time() - status.st_mtime
+    return 0, 0.0
+
+
+def _record_exit_position(pid: int, path: str, start: int) -> None:
+    """Append to `EXIT_POSITIONS_FILE`, if possible, so that the output of a process can be told from that of others."""
+    end, silent_s = _measure_log(path)
+    with (
+        suppress(OSError),
+        open(os.path.join(os.path.dirname(path), EXIT_POSITIONS_FILE), "a", encoding="ascii") as file,
+    ):
+        file.write(f"{pid} {start} {end} {round(silent_s * 1000)}\n")
 
 
 def _shorten_log_periodically(path: str) -> None:
@@ -140,6 +153,7 @@ def supervise(record: str, orphans: str, command: list[str], variables: dict[str
     `record` and `orphans` are the files for exit statuses, and `output` is the log.
     """
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    start, _ = _measure_log(output)
     try:
         with open(output, "ab") as log:
             child = subprocess.Popen(
@@ -164,7 +178,7 @@ def supervise(record: str, orphans: str, command: list[str], variables: dict[str
         if pid == child.pid:
             child.returncode = os.waitstatus_to_exitcode(status)
         if pid == child.pid or (os.WIFSIGNALED(status) and child.returncode is None):
-            _record_exit_position(pid, output)
+            _record_exit_position(pid, output, start)
             with open(record if pid == child.pid else orphans, "a", encoding="ascii") as file:
                 file.write(f"{pid} {os.waitstatus_to_exitcode(status)}\n")
 

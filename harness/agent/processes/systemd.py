@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
+from ..measurements import ProcessExit
+from ..panics import add_output
 from .pid_file import ProcessError, wait_until
 from .procfs import ProcessState, read_process_state
-from .tree import ROLES_DIRECTORY, NodeProcess, NodeTree, RoleTrees
+from .tree import ROLES_DIRECTORY, NodeProcess, NodeTree, RoleTrees, read_lines
 
 _DEADLINE_S = 30.0
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified"))
 """Where systemd's control groups may be mounted: in version 2, in version 1, in both."""
 _START_TIMEOUT_S = 5.0
+_JOURNAL_TIMEOUT_S = 5.0
+_MAX_JOURNAL_ENTRIES = 50_000
 _CLD_EXITED = 1
 """The ExecMainCode of a normal exit (see waitid(2)). It is 0 while the process runs; other values mean a signal."""
 
@@ -40,6 +46,9 @@ class SystemdService(NodeProcess):
         initial_state_file = directory / "found.service"
         if not initial_state_file.exists():
             initial_state_file.write_text(f"{'start' if self.state() else 'stop'} {unit}\n", encoding="ascii")
+        self._began_s = initial_state_file.stat().st_mtime
+        self._last_seen: object = None
+        self._logged_exits: dict[str, ProcessExit] = {}
 
     def state(self) -> ProcessState | None:
         """Return the state of the main process. If the known one is gone, ask systemd and update the pid file."""
@@ -87,6 +96,16 @@ class SystemdService(NodeProcess):
         self._run_systemctl("stop")
         return pid
 
+    def unexpected_exits(self) -> list[ProcessExit]:
+        """Add the panics that the journal has, because systemd forgets an exit when it restarts the unit."""
+        exits = super().unexpected_exits()
+        if (seen := (self._read_property("ExecMainPID"), exits)) != self._last_seen:
+            self._last_seen = seen
+            self._logged_exits |= _find_logged_exits(_read_journal(self._unit, self._began_s))
+        intended = set(map(int, read_lines(self._intended_exits_file)))
+        panics = [ending for ending in self._logged_exits.values() if ending.pid not in intended]
+        return [*panics, *(ending for ending in exits if all(ending.pid != panic.pid for panic in panics))]
+
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
         """Return at most one exit: systemd remembers only that of the latest main process."""
         pid, code, status = (int(self._read_property(f"ExecMain{name}") or 0) for name in ("PID", "Code", "Status"))
@@ -106,3 +125,32 @@ class SystemdService(NodeProcess):
         if result.returncode:
             raise ProcessError(f"{' '.join(command)}: {' '.join(result.stderr.split())}")
         return result.stdout.strip()
+
+
+def _read_journal(unit: str, since_s: float) -> list[dict[str, Any]]:
+    """Return the unit's entries since a Unix time, oldest first; none if the journal cannot be read."""
+    options = [f"--unit={unit}", f"--since=@{since_s:.6f}", f"--lines={_MAX_JOURNAL_ENTRIES}", "--output=json", "--all"]
+    try:
+        for arguments in (["--sync"], options):  # the first waits until the journal has the last lines
+            result = subprocess.run(
+                ["journalctl", *arguments], capture_output=True, timeout=_JOURNAL_TIMEOUT_S, check=False
+            )
+        return [json.loads(line) for line in result.stdout.splitlines()]
+    except (OSError, subprocess.TimeoutExpired, ValueError):
+        return []
+
+
+def _find_logged_exits(entries: Sequence[Mapping[str, Any]]) -> dict[str, ProcessExit]:
+    """Return the exits of the main process after a panic, by the id that systemd gives each start of a unit."""
+    printed: dict[object, list[Mapping[str, Any]]] = {}
+    for entry in entries:
+        if isinstance(entry.get("MESSAGE"), str):  # else it is binary
+            printed.setdefault(entry.get("_SYSTEMD_INVOCATION_ID"), []).append(entry)
+    exits = {}
+    for entry in entries:
+        is_exit = entry.get("EXIT_CODE") == "exited" and entry.get("COMMAND", "ExecStart") == "ExecStart"
+        if is_exit and (own := printed.get(invocation := entry.get("INVOCATION_ID", ""))):
+            silent_s = (int(entry["__REALTIME_TIMESTAMP"]) - int(own[-1]["__REALTIME_TIMESTAMP"])) / 1e6
+            ending = ProcessExit(int(own[-1].get("_PID", 0)), int(entry["EXIT_STATUS"]))
+            exits[invocation] = add_output(ending, "\n".join(line["MESSAGE"] for line in own), silent_s)
+    return {invocation: ending for invocation, ending in exits.items() if ending.panic}

@@ -2,6 +2,7 @@
 
 Only the named containers are touched. Each gets a sidecar container that joins its network and runs the agent. A
 container that was killed and restarted has a new network namespace without packet filters, so its sidecar must rejoin.
+It may also have a new address.
 
 Teardown and `splitbrain heal` remove the packet filters, resume paused containers and start killed ones.
 
@@ -13,16 +14,17 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurements import NO_ROLE
-from splitbrain.harness.environments.base import Node
+from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit
+from splitbrain.harness.environments.base import Node, PacketFilter
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
@@ -32,7 +34,8 @@ from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.resources import VOLUME, remove_container
 from splitbrain.harness.environments.docker.whole_containers import UnmodifiedImageEnvironment
 from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.environments.real.environment import CHAIN_PREFIX
+from splitbrain.harness.environments.real.environment import CHAIN_PREFIX, FilterRequest
+from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
@@ -68,6 +71,7 @@ class ContainerNetworking:
 
     addresses: Mapping[str, str]
     published: Mapping[int, tuple[str, int]]
+    pid: int
 
 
 def inspect_networking(client: DockerClient, name: str) -> ContainerNetworking:
@@ -93,7 +97,7 @@ def inspect_networking(client: DockerClient, name: str) -> ContainerNetworking:
         for port, bindings in ports.items()
         if bindings and port.endswith("/tcp")
     }
-    return ContainerNetworking(addresses, published)
+    return ContainerNetworking(addresses, published, details["State"]["Pid"])
 
 
 def create_agent(client: DockerClient, name: str, image: str, target: str, labels: Mapping[str, str]) -> None:
@@ -179,6 +183,13 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         super().__init__(tuple(hosts), say, system, layers=layers)
         self._hosts = hosts
         self._has_agents = False
+        self._network = ""
+        self._moves: list[str] = []
+        """A sentence for each time that a container came back at another address."""
+        self._joined_pids: dict[Node, int | None] = {}
+        """The process of each container in whose network namespace the agent is."""
+        self._polled_pids: dict[Node, int | None] = {}
+        self._filters_lock = asyncio.Lock()
 
     @classmethod
     def why_no_layers(cls, service: str | None) -> str:
@@ -206,9 +217,10 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         await gather_all(map(self._require_unused, self.nodes))
         inspections = await gather_all(self._call_engine("look at", node, inspect_networking) for node in self.nodes)
         networking_by_node = dict(zip(self.nodes, inspections, strict=True))
-        network = _find_shared_network(networking_by_node)
+        self._network = _find_shared_network(networking_by_node)
         for node, networking in networking_by_node.items():
-            address = networking.addresses[network]
+            address = networking.addresses[self._network]
+            self._joined_pids[node] = networking.pid
             self._locations[node] = NodeLocation(node, address, self._system.port, f"{resources.VOLUME}/{node}")
         await gather_all(self._find_endpoint(node, networking_by_node[node]) for node in self.nodes)
         image = await ensure_node_image(self._engine, self.say, os.environ.get(BASE_IMAGE_VARIABLE))
@@ -291,21 +303,83 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     # -- nodes
 
     async def start(self, node: Node) -> None:
-        """Start the container unless it is running, then move the agent and filters to its new network namespace."""
-        if (await self._call_engine("look at", node, containers.inspect_state)).pid is not None:
-            return
-        await super().start(node)
-        networking = await self._call_engine("look at", node, inspect_networking)
-        if (address := self._locations[node].address) not in networking.addresses.values():
-            raise EnvironmentFailure(
-                f"{node}: its address was {address} before it was started again: give it a fixed one"
-            )
-        join = partial(rejoin_network, name=self._agent_container(node))
-        await self._engine.call(f"move the agent of {node}", join, _DEADLINE_S)
-        for kind, installed in self._installed_filters.items():
-            if (request := installed.get(node)) is not None:
-                await self._set_node_filter(kind, node, request, 0)
-        await self.cut(self._grudge)  # its other addresses may be new
+        """Start the container unless it is running, and follow it to its new network."""
+        if (await self._call_engine("look at", node, containers.inspect_state)).pid is None:
+            await super().start(node)
+        await self._follow_restart(node)
+
+    async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
+        """Also follow a container that something else has restarted, unless it seems to exit again and again."""
+        pid = (await self._call_engine("look at", node, containers.inspect_state)).pid
+        if pid == self._polled_pids.get(node) and pid not in (None, self._joined_pids.get(node)):
+            await self._follow_restart(node)
+        self._polled_pids[node] = pid
+        return await super().unexpected_exits(node)
+
+    async def _follow_restart(self, node: Node) -> None:
+        """If the container runs in a new network namespace, move its agent and filters there, and use its address."""
+        async with self._filters_lock:
+            try:
+                networking = await self._call_engine("look at", node, inspect_networking)
+            except UsageError:  # it has exited again, or is paused
+                return
+            if networking.pid == self._joined_pids[node]:
+                return
+            renamed = self._relocate(node, networking)
+            join = partial(rejoin_network, name=self._agent_container(node))
+            await self._engine.call(f"move the agent of {node}", join, _DEADLINE_S)
+            self._joined_pids[node] = networking.pid
+            for kind, installed in self._installed_filters.items():
+                for target, request in [*installed.items()]:
+                    if (updated := _rename_addresses(request, renamed)) != request or target == node:
+                        await self._set_node_filter(kind, target, updated, 0)
+        await self._refresh_addresses()
+        grudge = None
+        while grudge is not self._grudge:  # its other addresses may be new, and the nemesis may heal meanwhile
+            await self.cut(grudge := self._grudge)
+
+    def _relocate(self, node: Node, networking: ContainerNetworking) -> Mapping[str, str]:
+        """Store where a restarted container is reached, and return the addresses that have changed, old to new.
+
+        If it took the address of a node that is down, that node gets its old one, so that the two are never confused.
+        """
+        old, new = self._locations[node].address, networking.addresses.get(self._network)
+        if new is None:
+            raise EnvironmentFailure(f"{node}: it has no address in the network {self._network} any more")
+        renamed, before = {old: new, new: old}, (dict(self._locations), dict(self._endpoints))
+        for name, location in before[0].items():
+            self._locations[name] = replace(location, address=renamed.get(location.address, location.address))
+            host, port = self._endpoints[name]
+            if host == location.address:
+                self._endpoints[name] = self._locations[name].address, port
+            elif name == node:  # the engine may have published another port
+                self._endpoints[name] = host, networking.published.get(location.port, (host, port))[1]
+        self.address_changes += before != (self._locations, self._endpoints)
+        if new != old:
+            self._moves.append(f"{node} came back at the address {new} instead of {old}")
+            self.say(self._moves[-1])
+        return renamed
+
+    async def _open_channel(self, node: Node, command: list[str]) -> Channel:
+        return await super()._open_channel(node, self._agent_command(node))  # with the current address
+
+    async def _set_filters(self, kind: PacketFilter, filters: Mapping[Node, FilterRequest]) -> None:
+        async with self._filters_lock:
+            await super()._set_filters(kind, filters)
+
+    async def find_recovery_obstacle(self) -> str | None:
+        if not self._moves:
+            return await super().find_recovery_obstacle()
+        return f"{self._moves[0]}, and the cluster may still use the old one: give each container a fixed address"
+
+
+def _rename_addresses(request: FilterRequest, renamed: Mapping[str, str]) -> FilterRequest:
+    """Return the request with new addresses in its arguments, whose only lists are those of addresses."""
+    arguments = {
+        name: [renamed.get(address, address) for address in value] if isinstance(value, list) else value
+        for name, value in request.arguments.items()
+    }
+    return replace(request, arguments=arguments)
 
 
 class _CleanupRecord(msgspec.Struct, frozen=True):

@@ -132,7 +132,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
                 and state.exit_code is not None
                 and state.exit_code in CRASH_SIGNALS
             ):
-                await self._record_exit(node, role, state.exit_code)  # it crashed while shutting down
+                await self._record_new_exits(node, role, state)  # it crashed while shutting down
         self._upgraded.add(node)
         await self._create_role_containers(node)
         await self._stream_logs(node)

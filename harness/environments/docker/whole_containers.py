@@ -12,6 +12,7 @@ import asyncio
 import secrets
 import threading
 from abc import abstractmethod
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from datetime import datetime
@@ -23,7 +24,6 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.logs import find_matches
 from splitbrain.harness.agent.measurements import (
-    MAX_LAST_LINES,
     NO_ROLE,
     CpuQuota,
     Listener,
@@ -115,7 +115,10 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
     def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the other base class
         super().__init__(*arguments, **options)
         self._known_stopped: set[str] = set()
-        """The containers that the harness has stopped or killed, or whose exit has already been recorded."""
+        """The containers that the harness has stopped or killed."""
+        self._last_exit_times: dict[str, float] = {}
+        """The engine's Unix time of each container's last exit that has been dealt with."""
+        self._exit_locks: defaultdict[Node, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._exits: dict[Node, list[ProcessExit]] = {}
         self._log_streams: dict[str, LogStream] = {}
         self._line_handlers: dict[Node, Callable[[list[bytes]], None]] = {}
@@ -177,10 +180,12 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             self._known_stopped.discard(name)
 
     async def stop(self, node: Node) -> None:
+        await self.unexpected_exits(node)
         self._known_stopped.update(self._role_containers(node).values())
         await self._call_roles("stop", node, containers.stop)
 
     async def kill_role(self, node: Node, role: str) -> bool:
+        await self.unexpected_exits(node)  # or one since the last poll would be taken for this kill
         self._known_stopped.update(self._select_containers(node, role).values())
         return any((await self._call_roles("kill", node, containers.kill, role)).values())
 
@@ -247,27 +252,37 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return ()  # all processes of a container exit with its main process
 
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
-        """Record each container's exit if it is new and the harness did not cause it. Return all such exits so far."""
-        for role, name in self._role_containers(node).items():
-            was_stopped = name in self._known_stopped  # it may be started again while the engine answers
-            state = await self._call_container(f"look at {node}", name, containers.inspect_state)
-            if state.exit_code is not None and not was_stopped and name not in self._known_stopped:
-                self._known_stopped.add(name)
-                await self._record_exit(node, role, state.exit_code)
+        """Record the containers' new exits that the harness did not cause. Return all such exits so far."""
+        async with self._exit_locks[node]:
+            for role, name in self._role_containers(node).items():
+                state = await self._call_container(f"look at {node}", name, containers.inspect_state)
+                since = self._last_exit_times.get(name, self._logs_since)
+                if state.finished <= since:
+                    continue
+                if name not in self._known_stopped:
+                    await self._record_new_exits(node, role, state)
+                self._last_exit_times[name] = max(state.finished, self._last_exit_times.get(name, since))
         return self._exits.get(node, ())
 
-    async def _record_exit(self, node: Node, role: str, status: int) -> None:
-        """Record an exit of the role's container as unexpected, with its last lines."""
-        lines = tuple(await self._read_last_lines(node, [self._role_containers(node)[role]], MAX_LAST_LINES))
-        ending = decode_exit_status(0, status)._replace(last_lines=lines, role=role or None)
-        self._exits.setdefault(node, []).append(ending)
+    async def _record_new_exits(self, node: Node, role: str, state: containers.ContainerState) -> None:
+        """Record the exits of the role's container, also those after which something else has restarted it."""
+        name = self._role_containers(node)[role]
+        since = self._last_exit_times.get(name, self._logs_since)
+        exits = await self._call_container(
+            f"look at {node}", name, partial(containers.list_exits, since=since, state=state)
+        )
+        for until, status in exits:
+            ending = decode_exit_status(0, status)._replace(role=role or None)
+            # A kill that a restart followed may have been the harness's own, or a custom fault.
+            if not ending.is_foreign or (state.exit_code is not None and until >= state.finished):
+                read = partial(containers.add_printed, ending=ending, since=since, until=until)
+                ending = await self._call_container(f"read the log of {node}", name, read)
+                self._exits.setdefault(node, []).append(ending)
+            since = self._last_exit_times[name] = until
 
     async def last_log_line(self, node: Node) -> str | None:
-        return next(iter(await self._read_last_lines(node, self._log_containers(node), 1)), None)
-
-    async def _read_last_lines(self, node: Node, names: Sequence[str], count: int) -> Sequence[str]:
-        read = partial(containers.last_log_lines, names=names, count=count)
-        return await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
+        read = partial(containers.last_log_lines, names=self._log_containers(node), count=1)
+        return next(iter(await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)), None)
 
     async def sample_process(self, node: Node) -> ProcessSample:
         streams, running = await self._stream_logs(node), await self._inspect_running(node)

@@ -98,7 +98,7 @@ _PROBE_TIMEOUT_S = 0.05
 _PROBE_POLL_S = 0.005
 
 
-class _FilterRequest(msgspec.Struct, frozen=True):
+class FilterRequest(msgspec.Struct, frozen=True):
     """A request to an agent for a packet filter. `timed` filters take effect on all nodes at the same moment."""
 
     verb: str
@@ -145,7 +145,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
         self._links: dict[Node, AgentLink] = {}
-        self._installed_filters: dict[str, dict[Node, _FilterRequest]] = {}
+        self._installed_filters: dict[str, dict[Node, FilterRequest]] = {}
         self._address_book = AddressBook({}, {})
         self._grudge: Grudge = {}
         self._followed_kinds: list[str] = []
@@ -439,7 +439,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             await self._refresh_addresses()
         filters = {node: self._address_book.source_addresses(sources) for node, sources in grudge.items() if sources}
         await self._set_filters(
-            PacketFilter.CUT, {node: _FilterRequest("drop", {"sources": sources}) for node, sources in filters.items()}
+            PacketFilter.CUT, {node: FilterRequest("drop", {"sources": sources}) for node, sources in filters.items()}
         )
 
     async def isolate(self, node: Node | None) -> None:
@@ -449,7 +449,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         await self._set_filters(
             PacketFilter.ISOLATE,
             {
-                destination: _FilterRequest("drop", {"sources": sources[destination]}, timed=False)
+                destination: FilterRequest("drop", {"sources": sources[destination]}, timed=False)
                 for destination in sources
             },
         )
@@ -459,7 +459,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         ports = {node: self._locations[node].port for node in nodes}
         await self._set_filters(
             PacketFilter.CUT_CLIENTS,
-            {node: _FilterRequest("drop_clients", {"peers": peers, "port": port}) for node, port in ports.items()},
+            {node: FilterRequest("drop_clients", {"peers": peers, "port": port}) for node, port in ports.items()},
         )
 
     async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
@@ -467,10 +467,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         for node, shaping in traffic.items():
             sources = [location.address for peer, location in self._locations.items() if peer != node]
             request = {"sources": sources, "traffic": dataclasses.asdict(shaping), "seed": 0}
-            filters[node] = _FilterRequest("shape", request, timed=False)
+            filters[node] = FilterRequest("shape", request, timed=False)
         await self._set_filters(PacketFilter.SHAPE, filters)
 
-    async def _set_filters(self, kind: PacketFilter, filters: Mapping[Node, _FilterRequest]) -> None:
+    async def _set_filters(self, kind: PacketFilter, filters: Mapping[Node, FilterRequest]) -> None:
         """Install these filters of one kind, and remove that kind from all other nodes.
 
         Nodes whose filter is unchanged are left alone. The `timed` filters take effect simultaneously.
@@ -480,7 +480,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         changed = [node for node in self.nodes if filters.get(node) != installed.get(node)]
         await gather_all(self._set_node_filter(kind, node, filters.get(node), at_ns) for node in changed)
 
-    async def _set_node_filter(self, kind: str, node: Node, request: _FilterRequest | None, at_ns: int) -> None:
+    async def _set_node_filter(self, kind: str, node: Node, request: FilterRequest | None, at_ns: int) -> None:
         """Install a filter on one node, or remove it if `request` is None."""
         if request is None:
             await self._call_agent(node, "unfilter", kind=kind)
@@ -517,6 +517,9 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def find_layer_failure(self, is_final: bool = False) -> str | None:
         return await self._layers.find_failure(is_final)
+
+    async def find_recovery_obstacle(self) -> str | None:
+        return await self._layers.find_clock_limitation()
 
     def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
         return self._layers.error_output

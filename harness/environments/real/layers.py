@@ -99,6 +99,13 @@ class NodeLayers:
     async def set_clock(self, node: Node, setting: ClockSetting) -> None:
         await self._call(node, CLOCK, "set_clock", **asdict(setting))
 
+    async def find_clock_limitation(self) -> str | None:
+        """Describe a node whose clock was skewed, and whose timers the layer may have left wrong."""
+        for node in self._environment.nodes if self.has_clock else ():
+            for limitation in msgspec.convert(await self._call(node, CLOCK, "limitations"), list[str]):
+                return f"a clock fault may have stalled {node}, because {short(limitation, 300)}"
+        return None
+
     # -- disks
 
     async def sync_baseline(self) -> None:
@@ -182,7 +189,7 @@ class NodeLayers:
         """Describe a node that exited with an error that it would not get without the layers."""
         for node in nodes:
             for ending in await self._environment.unexpected_exits(node):
-                for line in ending.last_lines[-_ERROR_LINES:]:
+                for line in (*ending.last_lines[-_ERROR_LINES:], ending.panic.message if ending.panic else ""):
                     if re.search(r"(?i)interrupted system call|\bEINTR\b", line):
                         return (
                             f"{node} exited after a signal interrupted a call that the layers intercept: {short(line)}"

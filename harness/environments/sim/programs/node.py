@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import posixpath
 import shlex
 import signal
@@ -12,6 +13,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit, Slowdown
+from splitbrain.harness.agent.panics import MAX_OUTPUT_BYTES, add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.environments.base import DiskSetting, NodeObservation, OutputRange
 from splitbrain.harness.environments.location import NodeLocation, describe_failure, describe_status
@@ -97,16 +99,23 @@ class ProgramNode:
             if role not in self.programs:
                 if (launch := self._prepare(command, variables)) is None:
                     raise build_refusal(self.host.name, f"`{short(shlex.join(command))}` is not a Python program")
-                self.programs[role] = Program(self.host, launch, partial(self._record_exit, role))
+                self.programs[role] = Program(
+                    self.host, launch, partial(self._record_exit, role, self.host.output.size)
+                )
                 self._recorder.note_start(self.host.name, role)
 
-    def _record_exit(self, role: str, program: Program, status: int) -> None:
+    def _record_exit(self, role: str, start: int, program: Program, status: int) -> None:
+        """`start` is the size of the log when the program was started."""
         del self.programs[role]
         self._recorder.note_stop(self.host.name, role, describe_status(status))
         if not self._is_stopping:
-            lines = self.host.output.list_last_lines()
-            details = {"words": lines[-1] if lines else None, "time_ns": self._loop.now_ns, "last_lines": lines}
-            self.exits.append(decode_exit_status(program.pid, status)._replace(**details, role=role or None))  # type: ignore[arg-type]
+            output, now_ns = self.host.output, self._loop.now_ns
+            size = min(max(0, output.size - start), MAX_OUTPUT_BYTES)
+            text = os.pread(output.descriptor, size, output.size - size).decode(errors="replace")
+            silent_s = (now_ns - output.lines[-1].time) / 1e9 if output.lines else 0
+            ending = add_output(decode_exit_status(program.pid, status), text, silent_s)
+            words = next(reversed(output.list_last_lines()), None)
+            self.exits.append(ending._replace(words=words, time_ns=now_ns, role=role or None))
 
     def _select(self, role: str) -> dict[str, Program]:
         return {name: program for name, program in self.programs.items() if role in (NO_ROLE, name)}

@@ -1,0 +1,110 @@
+"""Recognise the report that Go, Rust, the JVM or Python prints when a panic or an uncaught exception ends a process.
+
+Programs print the same reports for errors that they survive. So a report counts only if the exit status fits it, and
+the process printed it last, just before it exited. Where the report itself shows that it was fatal, less is required.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import NamedTuple
+
+from .measurements import MAX_LAST_LINES, Panic, ProcessExit
+
+MAX_OUTPUT_BYTES = 4 << 20
+"""How much of the end of its output is searched. Go may print the stacks of thousands of goroutines."""
+_MAX_SILENCE_S = 1.0
+_MAX_MESSAGE_LENGTH = 500
+
+_INDENTED = r"(?:[ \t].*\n)*+"
+_MESSAGE = r"(?:.*\n){1,30}?"
+_GO_STACK = r"[ \t].*|goroutine \d+ .*|\S+\(.*\)|created by .*|\.\.\..*|\w+ +0x[0-9a-f]+|-+|exit status \d+"
+_JVM_STACK = rf"{_MESSAGE}[ \t]+(?:at |\.\.\. ).*\n{_INDENTED}"
+_IGNORED_EXCEPTION = rf"^Exception ignored .*\nTraceback .*\n{_INDENTED}.*\n"
+"""What Python prints for an error in a destructor, often while it exits."""
+
+_OUT_OF_MEMORY = r"(?i:out of memory|cannot allocate memory)|MemoryError|AllocError|memory allocation of \d+ bytes"
+_OTHER_CAUSES = r"^SIGQUIT|^KeyboardInterrupt|^ModuleNotFoundError|(?i:address already in use)"
+"""A signal from outside, or a machine on which the program cannot start."""
+
+
+class _Runtime(NamedTuple):
+    """How a language's runtime reports a panic. The patterns match text without empty lines."""
+
+    name: str
+    header: str
+    report: str
+    """Matches all of it, from the header on. Its group `message`, if any, is more telling than the first line."""
+    statuses: Collection[int]
+    """Wrappers and the programs' own handlers usually exit with 1."""
+    fatal_status: int
+    fatal_report: str
+    """With that status, a report that begins like this was fatal, however long the process took to exit."""
+    later_lines: int = 0
+    """How many lines other threads and shutdown hooks may then have printed."""
+
+
+_RUNTIMES = (
+    _Runtime(
+        name="a Go panic",
+        header=r"panic: |fatal error: |SIG(?:SEGV|BUS|ILL|FPE|ABRT|QUIT): ",
+        report=rf"{_MESSAGE}(?:goroutine \d+ .*|runtime stack):\n(?:(?:{_GO_STACK})\n)*+",
+        statuses=(1, 2),
+        fatal_status=2,
+        fatal_report="",
+    ),
+    _Runtime(
+        name="a Rust panic",
+        header=r"thread '.*' (?:\(\d+\) )?panicked at |memory allocation of \d+ bytes failed",
+        report=rf"(?:{_MESSAGE}(?=note: |stack backtrace:)|.*:\n.*\n|.*\n)(?:(?:[ \t]|note: |stack backtrace:).*\n)*+",
+        statuses=(1, 101),
+        fatal_status=101,
+        fatal_report="thread 'main'",
+        later_lines=20,
+    ),
+    _Runtime(
+        name="an uncaught JVM exception",
+        header=r'Exception in thread ".*" ',
+        report=rf"(?:{_JVM_STACK}|.*\n)(?:(?=Caused by: )(?:{_JVM_STACK}|.*\n))*+",
+        statuses=(0, 1),  # 0 if it ended the last thread, and that was not the main one
+        fatal_status=1,
+        fatal_report='Exception in thread "main"',
+        later_lines=20,
+    ),
+    _Runtime(
+        name="an uncaught Python exception",
+        header=r"(?: +\+ Exception Group )?Traceback \(most recent call last\):$",
+        report=rf".*\n(?:[ \t].*\n)*?(?: +\| )?(?P<message>[\w.<>]+(?::.*)?)\n{_INDENTED}",
+        statuses=(1,),
+        fatal_status=1,
+        fatal_report=r'.*\n.*File ".*", line \d+, in (?:<module>|_run_module_as_main)$',
+    ),
+)
+
+
+def add_output(ending: ProcessExit, output: str, silent_s: float = 0.0) -> ProcessExit:
+    """Return the exit with what the end of that process's own output says, which it printed `silent_s` earlier."""
+    lines = [line.rstrip() for line in output.split("\n") if line.strip()]
+    ending = ending._replace(last_lines=tuple(line.strip() for line in lines[-MAX_LAST_LINES:]))
+    text = re.sub(_IGNORED_EXCEPTION, "", "".join(f"{line}\n" for line in lines), flags=re.MULTILINE)
+    for runtime in () if ending.is_foreign else _RUNTIMES:
+        if (report := _find_last_report(runtime, text, ending.code, silent_s)) is None:
+            continue
+        if re.search(_OUT_OF_MEMORY, re.sub(r"(?m)^[ \t]+[^ \t|].*", "", report[0])):  # not in quoted source code
+            return ending._replace(is_out_of_memory=True)
+        if ending.code in runtime.statuses and not re.search(_OTHER_CAUSES, report[0], re.MULTILINE):
+            message = report.groupdict().get("message") or re.sub(r":\n", ": ", report[0], count=1).partition("\n")[0]
+            return ending._replace(panic=Panic(runtime.name, message[:_MAX_MESSAGE_LENGTH]))
+    return ending
+
+
+def _find_last_report(runtime: _Runtime, text: str, status: int, silent_s: float) -> re.Match[str] | None:
+    """Return the runtime's last report, unless the process seems to have survived it."""
+    start = max((header.start() for header in re.finditer(rf"(?m)^(?:{runtime.header})", text)), default=None)
+    if start is None or (report := re.match(runtime.report, text[start:])) is None:
+        return None
+    later_lines = report.string.count("\n", report.end())
+    if status == runtime.fatal_status and re.match(runtime.fatal_report, report[0], re.MULTILINE):
+        return report if later_lines <= runtime.later_lines else None
+    return report if not later_lines and silent_s <= _MAX_SILENCE_S else None
