@@ -1,6 +1,6 @@
 """How to log in to a host: its address, port, user and keys, with the defaults from ~/.ssh/config.
 
-Host keys are always checked. A key that differs from the known one is rejected regardless of the options. An unknown
+Host keys are always checked. A key that is revoked, or differs from the known one, is always rejected. An unknown
 key is rejected unless the user gave a file that contains it, or --accept-unknown-hosts.
 """
 
@@ -13,7 +13,7 @@ import re
 import shutil
 import socket
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,7 +24,7 @@ from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.errors import UsageError
 
 if TYPE_CHECKING:
-    from paramiko import SSHClient
+    from paramiko import PKey, SSHClient
 
 _KNOWN_HOSTS = (Path("/etc/ssh/ssh_known_hosts"), Path("~/.ssh/known_hosts"))
 
@@ -59,13 +59,18 @@ def new_client(host: SshHost, access: SshAccess, say: Callable[[str], None]) -> 
 
     An unknown key raises `UsageError` on connecting or, with `accept_unknown_hosts`, is reported through `say`.
     """
-    from paramiko import MissingHostKeyPolicy, PKey, SSHClient
+    from paramiko import MissingHostKeyPolicy, SSHClient
 
     # Every failure raises an exception, which is reported once; paramiko would also print its traceback.
     logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
+    lines = [line for path in (*_KNOWN_HOSTS, *filter(None, [access.known_hosts])) for line in _read_known_hosts(path)]
+    revoked = {key for marker, _, key in lines if marker == "@revoked"}
+
     class UnknownHostPolicy(MissingHostKeyPolicy):
         def missing_host_key(self, client: SSHClient, hostname: str, key: PKey) -> None:
+            if key in revoked:
+                raise UsageError(f"{host.node}: the host key of {hostname} is revoked, {key.fingerprint}: replace it")
             unknown = f"{host.node}: unknown host key of {hostname}, {key.get_name()} {key.fingerprint}"
             if not access.accept_unknown_hosts:
                 raise UsageError(f"{unknown}: use --known-hosts FILE, or accept any key with --accept-unknown-hosts")
@@ -73,12 +78,29 @@ def new_client(host: SshHost, access: SshAccess, say: Callable[[str], None]) -> 
             client.get_host_keys().add(hostname, key.get_name(), key)
 
     client = SSHClient()
-    # All are loaded as system keys, because paramiko writes other ones back to their file.
-    for path in (*_KNOWN_HOSTS, *filter(None, [access.known_hosts])):
-        if path.expanduser().exists():
-            client.load_system_host_keys(str(path.expanduser()))
+    # paramiko cannot verify certificates, so a `@cert-authority` vouches for no host. The first line for a host wins.
+    for marker, names, key in reversed(lines):
+        for name in names if not marker and key not in revoked else ():
+            client.get_host_keys().add(name, key.get_name(), key)
     client.set_missing_host_key_policy(UnknownHostPolicy())
     return client
+
+
+def _read_known_hosts(path: Path) -> Iterator[tuple[str, list[str], PKey]]:
+    """Yield the marker, if any, the host names and the key of each line. Like ssh, skip malformed lines."""
+    from paramiko import SSHException
+    from paramiko.hostkeys import HostKeyEntry, InvalidHostKey
+
+    path = path.expanduser()
+    try:
+        text = path.read_text(errors="replace") if path.exists() else ""
+    except OSError as error:  # it may revoke a key
+        raise UsageError(f"{path} cannot be read: {error.strerror}") from error
+    for words in map(str.split, text.splitlines()):
+        marker = words.pop(0) if words and words[0].startswith("@") else ""
+        with suppress(SSHException, InvalidHostKey, ValueError):
+            if words and not words[0].startswith("#") and (entry := HostKeyEntry.from_line(" ".join(words))):
+                yield marker, entry.hostnames, entry.key
 
 
 class Endpoint(msgspec.Struct, frozen=True):

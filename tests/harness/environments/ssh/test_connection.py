@@ -86,7 +86,10 @@ def test_an_accepted_host_key_must_stay_the_same(machine: Machine, own_home: Pat
 
 
 def test_host_keys_are_read_from_the_users_known_hosts(machine: Machine, own_home: Path) -> None:
-    (own_home / ".ssh" / "known_hosts").write_text(machine.keys.known_hosts.read_text())
+    generate_key(own_home / "other")
+    other = (own_home / "other.pub").read_text()
+    unrelated = f"@cert-authority * {other}@revoked * {other}@new\n# {other}\nhost ssh-rsa ?\nh\xf6st ssh-ed25519 AAA\n"
+    (own_home / ".ssh" / "known_hosts").write_text(unrelated + machine.keys.known_hosts.read_text(), "latin-1")
 
     async def main() -> None:
         connection = SshConnection(machine.host(), SshAccess(machine.keys.identity), print)
@@ -104,6 +107,14 @@ def test_a_changed_host_key_is_an_error_whatever_the_options(machine: Machine, t
     said = refused(machine.host(), SshAccess(machine.keys.identity, known, accept))
     assert f"n1: the host key of {machine.address} has changed from SHA256:" in said
     assert f"ssh-keygen -R '{machine.address}'" in said
+
+
+@pytest.mark.parametrize(("is_known", "accept"), [(True, False), (False, True)])
+def test_a_revoked_host_key_is_refused(machine: Machine, own_home: Path, is_known: bool, accept: bool) -> None:
+    lines = machine.keys.known_hosts.read_text().splitlines()
+    (own_home / ".ssh" / "known_hosts").write_text("".join(f"@revoked * {line.split(None, 1)[1]}\n" for line in lines))
+    access = SshAccess(machine.keys.identity, machine.keys.known_hosts if is_known else None, accept)
+    assert "revoked" in refused(machine.host(), access)
 
 
 def test_a_refused_key_is_an_error_that_names_the_option(machine: Machine, tmp_path: Path) -> None:
