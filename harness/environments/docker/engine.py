@@ -9,7 +9,7 @@ import asyncio
 import os
 import socket
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
@@ -26,7 +26,7 @@ _PROBE_TIMEOUT_S = 3
 
 
 class DockerEngine:
-    """The engine that Docker's environment variables name, by default the one on this machine."""
+    """The engine that Docker's environment variables or its current context name."""
 
     def __init__(self) -> None:
         self._version: str | None = None  # None: negotiate the API version, which takes one more request
@@ -110,21 +110,31 @@ def _connect(timeout_s: int, version: str | None = None) -> DockerClient:
     return client
 
 
+def _find_host() -> str:
+    """Return the URL of the engine that `_connect` uses: DOCKER_HOST, or that of the current Docker context."""
+    from docker.context import ContextAPI
+    from docker.errors import DockerException
+
+    if host := os.environ.get("DOCKER_HOST"):
+        return host
+    with suppress(DockerException, OSError, AttributeError):  # before version 7.2, the SDK ignores contexts
+        return str(ContextAPI.kwargs_from_context().get("base_url", ""))
+    return ""
+
+
 def machine_address() -> str:
     """Return the address of the engine's machine, where it publishes ports. Blocks on the resolver.
 
-    Raises `UsageError` if the host in DOCKER_HOST has no IPv4 address.
+    Raises `UsageError` if that host has no IPv4 address.
     """
-    docker_host = os.environ.get("DOCKER_HOST", "")
+    docker_host = _find_host()
     url = urlsplit(docker_host if "://" in docker_host else f"tcp://{docker_host}")
     if url.scheme not in ("tcp", "http", "https", "ssh") or url.hostname in (None, "0.0.0.0", "::1"):
         return LOOPBACK
     try:
         return socket.gethostbyname(str(url.hostname))
     except OSError as error:
-        raise UsageError(
-            f"DOCKER_HOST={docker_host}: {url.hostname} has no IPv4 address: name the engine by one"
-        ) from error
+        raise UsageError(f"{docker_host}: {url.hostname} has no IPv4 address: set DOCKER_HOST to one") from error
 
 
 def why_unavailable() -> str | None:
@@ -138,7 +148,7 @@ def why_unavailable() -> str | None:
         with closing(_connect(_PROBE_TIMEOUT_S)) as client:
             client.ping()
     except (DockerException, OSError) as error:
-        host = os.environ.get("DOCKER_HOST", "the default socket")
+        host = _find_host() or "the default socket"
         return f"no Docker Engine answers at {host} ({_root_cause(error)}): start one, or set DOCKER_HOST"
     return None
 
@@ -164,7 +174,7 @@ async def require_engine(expected_identity: str | None, host: str | None) -> Non
     if (reason := await asyncio.to_thread(why_unavailable)) is not None:
         raise EnvironmentFailure(reason)
     if expected_identity is not None and expected_identity != await asyncio.to_thread(engine_identity):
-        remedy = f"set DOCKER_HOST={host}" if host else "unset DOCKER_HOST"
+        remedy = f"set DOCKER_HOST={host}" if host else "unset DOCKER_HOST, and use the Docker context of that run"
         raise EnvironmentFailure(f"it ran on the engine {expected_identity}, but another one answers: {remedy}")
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import socket
 import threading
 from collections.abc import Iterator
+from hashlib import sha256
 from pathlib import Path
 from typing import NoReturn
 
@@ -30,6 +32,21 @@ def hanging(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_a_call_that_hangs_fails_at_its_deadline(hanging: None) -> None:
     with pytest.raises(EnvironmentFailure, match=r"^docker: list: "):
         asyncio.run(DockerEngine().call("list", lambda client: client.containers.list(), deadline_s=0.5))
+
+
+def test_the_engine_of_the_current_context_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.9", 0))
+        url = f"tcp://127.0.0.9:{closed.getsockname()[1]}"
+        (meta := tmp_path / "contexts" / "meta" / sha256(b"other").hexdigest()).mkdir(parents=True)
+        context = {"Name": "other", "Metadata": {}, "Endpoints": {"docker": {"Host": url, "SkipTLSVerify": False}}}
+        (meta / "meta.json").write_text(json.dumps(context))
+        (tmp_path / "config.json").write_text('{"currentContext": "other"}')
+        monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+        for name in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+            monkeypatch.delenv(name, raising=False)
+        assert engine.machine_address() == "127.0.0.9"
+        assert url in str(engine.why_unavailable())
 
 
 def test_a_call_that_never_returns_does_not_block_its_caller() -> None:
