@@ -1,4 +1,4 @@
-# For GitLab: `include` this file or copy it to .gitlab-ci.yml. Merge requests run for five minutes, schedules all night.
+# For GitLab: `include` this file or copy it to .gitlab-ci.yml. Merge requests run for 5 minutes, schedules for 150.
 # It installs the checked-out repository. In another project, set SPLITBRAIN to where splitbrain comes from, such as
 # SPLITBRAIN: "splitbrain[docker] @ git+https://git.example.org/testing/splitbrain@main".
 variables:
@@ -31,7 +31,7 @@ splitbrain:
 # `variables`, and add `--env sim`.
 splitbrain-night:
   extends: .splitbrain
-  timeout: 5h  # the plan takes four, and the default is one
+  timeout: 3h  # the most that GitLab's hosted runners allow; --wall leaves time for the last runs and the report
   services: ["docker:27-dind"]
   variables:
     DOCKER_HOST: tcp://docker:2375
@@ -39,4 +39,4 @@ splitbrain-night:
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   script:
-    - splitbrain campaign ready/night.toml --gate --report junit,markdown --to report
+    - splitbrain campaign ready/night.toml --wall 9000 --gate --report junit,markdown --to report

@@ -94,6 +94,12 @@ def test_a_workflow_gives_the_action_what_it_asks_for_and_plans_that_exist(workf
     assert (ROOT / used["with"]["plan"]).is_file()
 
 
+def test_the_night_on_gitlab_ends_well_before_a_hosted_runner_does():
+    night = yaml(GITLAB)["splitbrain-night"]
+    (wall_s,) = re.findall(r"--wall (\d+)", night["script"][0])
+    assert int(wall_s) + 1200 <= int(night["timeout"].removesuffix("h")) * 3600 <= 3 * 3600
+
+
 def test_gitlab_installs_what_is_checked_out():
     gitlab = yaml(GITLAB)
     assert gitlab["variables"]["SPLITBRAIN"] == ".[docker]"
