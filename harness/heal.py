@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.environments import ENVIRONMENTS
+from splitbrain.harness.environments.temporary import remove_all_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import FAULTS
@@ -39,7 +40,8 @@ def heal_unrecorded(say: Say) -> bool:
     try:
         for environment in ENVIRONMENTS.values():
             _run_coroutine(environment.reclaim_unrecorded(say))
-    except EnvironmentFailure as failure:
+        remove_all_abandoned(say)
+    except (EnvironmentFailure, OSError) as failure:
         say(f"not cleaned up: {failure}")
         return False
     return True

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import shlex
-import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failur
 from splitbrain.harness.campaign.plan.schema import Plan
 from splitbrain.harness.campaign.pools.local import ChildProcesses, terminate_process
 from splitbrain.harness.campaign.prune import files
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.options import to_arguments
 from splitbrain.harness.replay.command import sensitive_settings, user_code_flags
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
@@ -121,8 +121,9 @@ def _run_splitbrain(arguments: Sequence[str], wall_s: float, memory_mb: int) -> 
     After `wall_s`, the process gets SIGTERM, on which `splitbrain shrink` saves its progress and exits.
     """
     children = ChildProcesses()
-    with tempfile.NamedTemporaryFile() as output:
-        process = children.start(arguments, memory_mb, Path(output.name))
+    with scratch_directory() as scratch:
+        (output := scratch / "output").touch()
+        process = children.start(arguments, memory_mb, output)
         assert process is not None
         try:
             process.wait_for_exit(wall_s)
@@ -130,4 +131,4 @@ def _run_splitbrain(arguments: Sequence[str], wall_s: float, memory_mb: int) -> 
             terminate_process(process)
             children.reap(process)
             children.stop()
-        return Path(output.name).read_text(errors="replace").strip().rpartition("\n")[2]
+        return output.read_text(errors="replace").strip().rpartition("\n")[2]

@@ -10,10 +10,16 @@ import fcntl
 import os
 import shutil
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from splitbrain.harness.environments.local.users import restore_ownership
+
+MEMORY_DIRECTORY = "/dev/shm"
+
+_KINDS = ("base", "local", "scratch", "sim", "worker")
+"""Only the directories `splitbrain-KIND-*` are locked. One with another name may be in use, or be the user's."""
 
 
 class ScratchDirectory:
@@ -26,8 +32,29 @@ class ScratchDirectory:
 
     def remove(self) -> None:
         """Remove the directory and everything in it. Raises OSError if that fails."""
-        shutil.rmtree(self.path)
-        os.close(self._descriptor)
+        try:
+            shutil.rmtree(self.path)
+        finally:
+            os.close(self._descriptor)
+
+
+@contextmanager
+def scratch_directory() -> Iterator[Path]:
+    """Yield an empty directory for files that need not be synced, and remove it afterwards."""
+    scratch = ScratchDirectory("splitbrain-scratch-", tempfile.gettempdir())
+    try:
+        (path := scratch.path / "files").mkdir()  # an empty directory never counts as abandoned
+        yield path
+    finally:
+        with suppress(OSError):  # `heal` tries again
+            scratch.remove()
+
+
+def remove_all_abandoned(say: Callable[[str], None]) -> None:
+    """Remove the directories of every kind whose owners have died, and report each."""
+    for parent in {_parent_directory(), tempfile.gettempdir(), MEMORY_DIRECTORY}:
+        for kind in _KINDS:
+            remove_abandoned(f"splitbrain-{kind}-", say, parent)
 
 
 def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None, parent: str | None = None) -> None:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from pathlib import Path
 
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
@@ -63,8 +62,8 @@ def run_test(
 
 def _run_again(test: Test, say: Say) -> Results:
     say("the run failed; simulating it again to check that it repeats")
-    with tempfile.TemporaryDirectory(prefix="splitbrain-") as scratch:
-        return run_test(test, RunDirectory(Path(scratch), Path(scratch)), repeats_failure=False)
+    with scratch_directory() as scratch:
+        return run_test(test, RunDirectory(scratch, scratch), repeats_failure=False)
 
 
 def _warn_about_workload(test: Test, say: Say) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from pathlib import Path
 
 import msgspec
@@ -10,6 +9,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.replay import timeline
@@ -82,8 +82,7 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproductio
     quick_test, has_programs = _shorten_recovery(test) if hurry else test, test.simulates_programs
     issued: list[ScheduledOperation] = []
     began_s = measure_cpu_s(has_programs)
-    with tempfile.TemporaryDirectory() as scratch:
-        run = Path(scratch)
+    with scratch_directory() as run:
         results = _simulate(validate_test(quick_test, runs_own_code=True), run, issued)
         if target.find_in(results) is None:
             return None
@@ -115,9 +114,9 @@ def violation_ns(run: Path, target: Target) -> int | None:
 
 def first_leader(test: Test) -> str | None:
     """Return the node that leads when the test begins, by simulating it without faults and operations."""
-    with tempfile.TemporaryDirectory() as scratch:
-        _simulate(variants.with_faults(replace(test, operations=()), (), 1), Path(scratch))
-        return timeline.first_leader(Path(scratch))
+    with scratch_directory() as scratch:
+        _simulate(variants.with_faults(replace(test, operations=()), (), 1), scratch)
+        return timeline.first_leader(scratch)
 
 
 def _find_caveat(test: Test, results: Results) -> str | None:
@@ -128,8 +127,8 @@ def _find_caveat(test: Test, results: Results) -> str | None:
     if test.mutant is None or test.operations is None or len(test.operations) > _MAX_OPERATIONS_FOR_CONTROL_RUN:
         checks = (results.checks["nemesis"], results.checks["stats"])
         return next((check.reason for check in checks if check.verdict is not Verdict.VALID), None)
-    with tempfile.TemporaryDirectory() as scratch:
-        control = _simulate(replace(test, mutant=None), Path(scratch))
+    with scratch_directory() as scratch:
+        control = _simulate(replace(test, mutant=None), scratch)
     return None if control.verdict is Verdict.VALID else f"{control.verdict}: {control.reason}"
 
 

@@ -12,10 +12,11 @@ import signal
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from typing import Any, Self, TypeVar
 
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import Interrupted, UsageError
 
 T = TypeVar("T")
@@ -52,7 +53,8 @@ class WorkerPool:
         self.refusals: list[str] = []
         self._has_programs = has_programs
         self._spent_s = -time.process_time()
-        self._scratch = tempfile.TemporaryDirectory(prefix="splitbrain-shrink-")
+        self._resources = ExitStack()
+        self._scratch = self._resources.enter_context(scratch_directory())
         self._workers: list[_Worker] = []
 
     def __enter__(self) -> Self:
@@ -61,7 +63,7 @@ class WorkerPool:
     def __exit__(self, *exception: object) -> None:
         for worker in self._workers:
             worker.stop()
-        self._scratch.cleanup()
+        self._resources.close()
 
     @property
     def cpu_s(self) -> float:
@@ -80,7 +82,7 @@ class WorkerPool:
         """
         each_s = max(budget_s / len(calls), 1e-3)
         while len(self._workers) < len(calls):
-            self._workers.append(_Worker(self._scratch.name, self._has_programs))
+            self._workers.append(_Worker(str(self._scratch), self._has_programs))
         busy = self._workers[: len(calls)]
         for worker, call in zip(busy, calls, strict=True):
             with suppress(OSError):  # a dead worker is noticed when its result is read

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,6 +12,7 @@ from msgspec.structs import replace
 from splitbrain.harness.definition import fix_tuning, with_schedule
 from splitbrain.harness.environments import AUTO
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.replay.artefact import Artefact, build_replay_test
@@ -100,8 +100,8 @@ def _confirm_test(artefact: Artefact, request: Request) -> Test:
 def _reserve_directory(request: Request, say: Say) -> Iterator[Callable[[Test], RunDirectory]]:
     """Yield a function that returns the directory of the shrunk run. Raises `UsageError` now if that would fail."""
     if request.directory is not None:
-        with tempfile.TemporaryDirectory() as no_store:  # holds the links to a run that is outside any store
-            chosen = claim_directory(Path(no_store), request.directory)
+        with scratch_directory() as no_store:  # holds the links to a run that is outside any store
+            chosen = claim_directory(no_store, request.directory)
             yield lambda test: chosen
         return
     try:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import shutil
 import sys
 import sysconfig
-import tempfile
 from collections.abc import Iterable, Mapping
 from importlib.metadata import files, version
 from importlib.util import find_spec
 from pathlib import Path
 
 from splitbrain.harness.environments.real.tasks import run_program
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
 
 _NODE_PACKAGES = ("raft_impl", "harness/agent")
@@ -44,9 +44,8 @@ async def fetch_msgspec(abi: str) -> Mapping[str, bytes]:
     if abi == sysconfig.get_config_var("SOABI"):
         installed = [path for path in files(_LIBRARY) or [] if ".." not in path.parts and path.suffix != ".pyc"]
         return {str(path): Path(str(path.locate())).read_bytes() for path in installed}
-    with tempfile.TemporaryDirectory() as directory:
-        await run_program(*_download_command(abi, directory), deadline_s=_DOWNLOAD_DEADLINE_S)
-        root = Path(directory)
+    with scratch_directory() as root:
+        await run_program(*_download_command(abi, str(root)), deadline_s=_DOWNLOAD_DEADLINE_S)
         return _read_files(root, (path for path in root.rglob("*") if path.suffix != ".pyc"))
 
 

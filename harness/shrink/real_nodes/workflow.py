@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -12,6 +11,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.shrink.original import RecordedFailure
@@ -49,8 +49,8 @@ def shrink_to_scenario(
     def say_with_time(text: str) -> None:
         say(f"{time.monotonic() - began_s:4.0f} s  {text}")
 
-    with tempfile.TemporaryDirectory(prefix="splitbrain-shrink-", ignore_cleanup_errors=True) as scratch:
-        clusters = FreshClusters(test, target, Path(scratch), began_s + wall_s, say_with_time)
+    with scratch_directory() as scratch:
+        clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
         candidates = list_candidates(read_recording(test, failure.artefact.schedule, failure.run, target))
         search = ScenarioSearch(candidates, clusters.attempt, began_s + wall_s - time.monotonic())
         measured, is_interrupted = list[Results](), False

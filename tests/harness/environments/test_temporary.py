@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
+from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned, remove_all_abandoned
 
 PREFIX = "splitbrain-test-"
 
@@ -34,6 +34,15 @@ sys.stdin.read()
 @pytest.fixture(autouse=True)
 def _own_parent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
+
+
+def test_heal_removes_the_scratch_directory_of_a_killed_process_and_nothing_else(tmp_path: Path) -> None:
+    (tmp_path / "splitbrain-mine" / "notes").mkdir(parents=True)
+    script = "import os; from splitbrain.harness.environments.temporary import scratch_directory as scratch\n"
+    subprocess.run([sys.executable, "-c", f"{script}with scratch(): os.kill(os.getpid(), 9)"], check=False, timeout=30)
+    assert len(list(tmp_path.glob("splitbrain-scratch-*"))) == 1
+    remove_all_abandoned(print)
+    assert [path.name for path in tmp_path.glob("splitbrain-*")] == ["splitbrain-mine"]
 
 
 def test_a_directory_is_removed_only_after_its_owner_has_died() -> None:

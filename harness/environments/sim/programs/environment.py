@@ -41,7 +41,7 @@ from splitbrain.harness.environments.sim.programs.output import PrintedLine, wri
 from splitbrain.harness.environments.sim.programs.recorder import Recorder
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, EPOCH_NS
 from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
-from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
+from splitbrain.harness.environments.temporary import MEMORY_DIRECTORY, ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
@@ -56,7 +56,7 @@ Arguments = TypeVarTuple("Arguments")
 _SUBNET: Final = "192.0.2"
 """It is reserved for documentation (RFC 5737)."""
 _CLIENTS_ADDRESS: Final = f"{_SUBNET}.254"
-_SCRATCH_PREFIX, _MEMORY_DIRECTORY = "splitbrain-sim-", "/dev/shm"
+_SCRATCH_PREFIX = "splitbrain-sim-"
 _TRAFFIC_SAMPLE_S: Final = 0.25
 _SHUTDOWN_TIMEOUT_S, _SHUTDOWN_POLL_S = 30.0, 0.01
 _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
@@ -139,7 +139,7 @@ class ProgramEnvironment(SimulatedEnvironment):
 
     def _create_hosts(self) -> Host:
         """Create the nodes with their hosts, and return the host of the clients."""
-        parent = _MEMORY_DIRECTORY if os.access(_MEMORY_DIRECTORY, os.W_OK) else None
+        parent = MEMORY_DIRECTORY if os.access(MEMORY_DIRECTORY, os.W_OK) else None
         remove_abandoned(_SCRATCH_PREFIX, parent=parent)
         scratch = ScratchDirectory(_SCRATCH_PREFIX, parent)
         self._resources.callback(scratch.remove)
