@@ -147,7 +147,7 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         "rate": rate_kbit("1mbit"),
     }
     kind_by_parameter = {**{kind: kind for kind in _KINDS}, "jitter": "delay"}
-    needs_peers = True
+    needs_peers = follows_traffic = True
 
     kind: str
     delay: float | None = None

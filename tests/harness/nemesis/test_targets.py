@@ -70,6 +70,8 @@ def test_a_node_hears_if_a_running_peer_can_reach_it(view, seed):
         reached = any((peer, node) not in cut for peer in peers)
         assert (node in replace(view, cut=cut).only_reachable.up) == reached
         assert (node in view.only_reachable.up) == bool(peers)
+        for peer in peers:
+            assert replace(view, active_links=frozenset({(peer, node)})).only_reachable.up == (node,)
 
 
 @given(random_views, st.sampled_from(sorted(SIZES)), seeds)
