@@ -10,9 +10,8 @@ import errno
 import mmap
 import os
 import threading
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, suppress
-from queue import SimpleQueue
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
 from struct import Struct
 from typing import Any
 
@@ -23,8 +22,13 @@ from .protocol import IN_HEADER, OUT_HEADER
 _BUFFER_SIZE = protocol.MAX_WRITE_SIZE + 4096  # the headers need some room too
 _TIME_GRANULARITY_NS = 1
 # Without HANDLE_KILLPRIV_V2, the kernel would ask for the attribute `security.capability` before every write.
+# Without EXPLICIT_INVAL_DATA, it would evict pages when a reply changes the size; see `page_cache` for the danger.
 _FEATURES = (
-    protocol.INIT_BIG_WRITES | protocol.INIT_MAX_PAGES | protocol.INIT_CACHE_SYMLINKS | protocol.INIT_HANDLE_KILLPRIV_V2
+    protocol.INIT_BIG_WRITES
+    | protocol.INIT_MAX_PAGES
+    | protocol.INIT_CACHE_SYMLINKS
+    | protocol.INIT_EXPLICIT_INVAL_DATA
+    | protocol.INIT_HANDLE_KILLPRIV_V2
 )
 _NO_PAGES, _TO_END = -1, 0  # as the offset and as the size of an invalidation
 
@@ -60,9 +64,8 @@ class Connection:
 
     def __init__(self, device: int) -> None:
         self._device = device
-        self._evictions: SimpleQueue[tuple[int, int, int]] = SimpleQueue()
         self.waiting_threads: set[int] = set()
-        """Those in a notification that ends only when requests are answered or aborted."""
+        """Those in a call that ends only when requests are answered or aborted."""
 
     def negotiate(self) -> None:
         """Answer INIT, which the mount has queued. Until then the kernel rejects notifications."""
@@ -107,28 +110,22 @@ class Connection:
         """Have the kernel ask for the attributes of an inode again."""
         self._notify(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, _NO_PAGES, _TO_END))
 
-    def evict_pages(self, node_id: int, offset: int = 0, size: int = _TO_END) -> None:
-        """Empty the page cache of a file, and return once its dirty pages are written. Do not hold the lock."""
-        self._notify_and_wait(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, offset, size))
-
-    def evict_pages_soon(self, node_id: int, offset: int, size: int) -> None:
-        """Leave that to `run_evictions`. A handler must not wait for it, since its own request may lock a page."""
-        self._evictions.put((node_id, offset, size))
-
-    def run_evictions(self) -> None:
-        """Evict the pages that handlers ask for, for ever."""
-        while True:
-            self.evict_pages(*self._evictions.get())
+    def evict_pages(self, node_id: int) -> None:
+        """Empty the page cache of a file, to which no write may be in progress. Do not hold the lock."""
+        with self.wait_for_daemon():
+            self._notify(protocol.NOTIFY_INVAL_INODE, protocol.INVAL_INODE_OUT.pack(node_id, 0, _TO_END))
 
     def invalidate_name(self, node_id: int, name: bytes) -> None:
         """Have the kernel forget a directory's entry, with everything below it. Do not hold the lock."""
-        body = protocol.INVAL_ENTRY_OUT.pack(node_id, len(name)) + name + b"\0"
-        self._notify_and_wait(protocol.NOTIFY_INVAL_ENTRY, body)
+        with self.wait_for_daemon():
+            self._notify(protocol.NOTIFY_INVAL_ENTRY, protocol.INVAL_ENTRY_OUT.pack(node_id, len(name)) + name + b"\0")
 
-    def _notify_and_wait(self, code: int, body: bytes) -> None:
+    @contextmanager
+    def wait_for_daemon(self) -> Iterator[None]:
+        """Count this thread among the `waiting_threads`."""
         self.waiting_threads.add(threading.get_ident())
         try:
-            self._notify(code, body)
+            yield
         finally:
             self.waiting_threads.remove(threading.get_ident())
 

@@ -25,6 +25,7 @@ from .handlers import build_handlers
 from .inodes import format_path
 from .mount import abort_requests, mount
 from .node_ids import NodeIds
+from .page_cache import PageCache
 from .protocol import ROOT_ID
 from .sync import SyncHandler
 from .transfer import export_disk, load_disk
@@ -52,14 +53,16 @@ class Daemon:
         self._lock = threading.Lock()
         self._ids, self._faults = NodeIds(self._disk), Faults()
         self._syncs = SyncHandler(self._disk, self._ids, self._faults, self._connection, self._lock)
+        self._cache = PageCache(path, self._ids, self._connection)
         self._has_synced_all = False
         self.is_stopped = False
 
     def list_loops(self) -> list[Callable[[], None]]:
         """Return the functions that must run in the background until `stop`, which makes them fail."""
-        connection = self._connection
-        handlers = build_handlers(self._disk, self._ids, self._faults, connection, self._syncs)
-        return [partial(connection.serve, handlers, self._lock), connection.run_evictions, self._syncs.run_timers]
+        connection, cache = self._connection, self._cache
+        handlers = build_handlers(self._disk, self._ids, self._faults, connection, self._syncs, cache)
+        serve = partial(connection.serve, handlers, self._lock)
+        return [serve, cache.run_locks, cache.run_evictions, self._syncs.run_timers]
 
     def prepare_to_crash(self) -> None:
         """Free a thread that waits in the kernel for an answer from this process. It would never let it exit."""
@@ -139,11 +142,10 @@ class Daemon:
         return [inode for path, inode in entries if isinstance(inode, File) and os.fsdecode(path) in paths]
 
     def _collect_mapped_pages(self) -> None:
-        """Have the kernel send the dirty pages of shared mappings. `syncfs` would not wait until they have arrived."""
+        """Have the kernel send the dirty pages of shared mappings."""
         with self._lock:
             node_ids = list(self._ids.mappable)
-        for node_id in node_ids:
-            self._connection.evict_pages(node_id)
+        self._cache.write_back(node_ids)
 
     @contextmanager
     def _bypass_kernel(self) -> Iterator[None]:

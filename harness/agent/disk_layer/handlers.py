@@ -15,6 +15,7 @@ from .faults import Faults
 from .file import MAX_FILE_SIZE
 from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink, inherit_group
 from .node_ids import NodeIds
+from .page_cache import PageCache
 from .protocol import READ_IN, SIZE_OUT, WRITE_CACHE, WRITE_IN, WRITE_KILL_SUIDGID, Opcode
 from .sync import SyncHandler
 
@@ -28,12 +29,12 @@ _CLEARING_MODES = protocol.FALLOCATE_PUNCH_HOLE | protocol.FALLOCATE_ZERO_RANGE
 
 
 def build_handlers(
-    disk: VolatileDisk, ids: NodeIds, faults: Faults, connection: Connection, syncs: SyncHandler
+    disk: VolatileDisk, ids: NodeIds, faults: Faults, connection: Connection, syncs: SyncHandler, cache: PageCache
 ) -> dict[int, Handler]:
     """Return the handler for each opcode."""
     names, attributes = NameHandlers(disk, ids, faults), AttributeHandlers(disk, ids, faults)
-    files = FileHandlers(disk, ids, faults, connection, names)
-    return {
+    files = FileHandlers(disk, ids, faults, connection, names, cache)
+    handlers: dict[int, Handler] = {
         Opcode.LOOKUP: names.look_up,
         Opcode.FORGET: names.forget,
         Opcode.BATCH_FORGET: names.forget_batch,
@@ -66,6 +67,7 @@ def build_handlers(
         Opcode.FSYNC: syncs.sync,
         Opcode.FSYNCDIR: syncs.sync,
     }
+    return cache.intercept(handlers)
 
 
 class NameHandlers:
@@ -290,9 +292,16 @@ class FileHandlers:
     """Each public method is a `Handler`."""
 
     def __init__(
-        self, disk: VolatileDisk, ids: NodeIds, faults: Faults, connection: Connection, names: NameHandlers
+        self,
+        disk: VolatileDisk,
+        ids: NodeIds,
+        faults: Faults,
+        connection: Connection,
+        names: NameHandlers,
+        cache: PageCache,
     ) -> None:
         self._disk, self._ids, self._faults, self._connection, self._names = disk, ids, faults, connection, names
+        self._cache = cache
 
     def open(self, request: Request) -> bytes:
         """Handle OPEN."""
@@ -334,7 +343,7 @@ class FileHandlers:
         # A store into a mapping succeeded long ago. To refuse it now would lose data silently.
         if self._faults.is_full and not is_mapped and file.needs_space(offset, offset + size):
             # The kernel has already copied the data into its cache, and newer versions leave it there after an error.
-            self._connection.evict_pages_soon(request.node_id, offset, size)
+            self._cache.evict_soon(request.node_id)
             self._faults.require_space()
         self._disk.write(file, offset, request.body[WRITE_IN.size : WRITE_IN.size + size], is_mapped)
         self._faults.count_write()

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import errno
+import stat
 from collections import Counter
 
 from .disk import VolatileDisk
 from .file import File
-from .inodes import Directory, Inode, RefusedError
+from .inodes import Attributes, Directory, Inode, RefusedError
 from .protocol import ROOT_ID, pack_entry
 
 _GENERATION_SHIFT = 40
+HIDDEN_DIRECTORY = Directory((1 << _GENERATION_SHIFT) - 1, Attributes(stat.S_IFDIR | 0o111, 0, 0))
+"""The directory of `page_cache`, which is not part of the tree. Its number is its id in every generation."""
 
 
 class NodeIds:
@@ -19,12 +22,15 @@ class NodeIds:
     def __init__(self, disk: VolatileDisk) -> None:
         self._disk = disk
         self._generation = 0
-        self._inodes: dict[int, Inode] = {ROOT_ID: disk.root}
+        self._inodes: dict[int, Inode] = {ROOT_ID: disk.root, HIDDEN_DIRECTORY.number: HIDDEN_DIRECTORY}
         self._lookups: Counter[int] = Counter()
         self.mappable: Counter[int] = Counter()
         """How often each file is open for both reading and writing, as a shared mapping needs in order to write."""
         self.opened: Counter[int] = Counter()
         """How often each file is open at all."""
+
+    def __contains__(self, node_id: int) -> bool:
+        return node_id in self._inodes
 
     def get_inode(self, node_id: int) -> Inode:
         """Return the inode with that id."""

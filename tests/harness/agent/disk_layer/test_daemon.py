@@ -12,6 +12,7 @@ import socket
 import struct
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -149,6 +150,39 @@ def test_stores_into_a_mapping_are_counted_and_saved_only_on_request(layer, open
         mapping[:1] = b"3"
         layer.cut()
     assert (layer.path / "a").read_bytes()[:2] == b"1o"
+
+
+@pytest.mark.parametrize("verb", [("sync_all", {}), ("counts", {"flush": True})], ids=lambda verb: verb[0])
+def test_a_write_is_not_hidden_by_a_read_while_mapped_pages_are_collected(layer, open_file, covered, verb):
+    """The write stops after its first page is in the cache, because the second comes from a layer that is stopped."""
+    descriptor = open_file()
+    with mount_layer(covered) as other, (other.path / "b").open("w+b") as source, ThreadPoolExecutor() as threads:
+        source.truncate(SIZE)
+        with mmap.mmap(source.fileno(), SIZE, prot=mmap.PROT_READ) as second_page:
+            other.process.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, other.process.pid, os.WSTOPPED)
+            try:
+                written = threads.submit(os.pwritev, descriptor, [NEW, second_page], 0)
+                eventually("the first page is cached", lambda: os.pread(descriptor, SIZE, 0) == NEW, TIMEOUT_S)
+                layer.call(verb[0], **verb[1])
+                os.pread(descriptor, SIZE, 0)
+            finally:
+                other.process.send_signal(signal.SIGCONT)
+            assert written.result(TIMEOUT_S) == 2 * SIZE
+    assert os.pread(descriptor, SIZE, 0) == NEW
+
+
+def test_mapped_pages_are_collected_from_a_file_without_a_name_and_during_a_slow_sync(layer, open_file):
+    with mmap.mmap(open_file(), SIZE) as mapping:
+        process = start_slow_sync(layer, open_file)
+        mapping[:1] = b"1"
+        layer.call("sync_all")
+        layer.set_faults()
+        assert process.wait(TIMEOUT_S) == 0
+        (layer.path / "a").unlink()
+        mapping[1:2] = b"2"
+        writes = layer.count("writes")
+        assert layer.call("counts", flush=True)["writes"] == writes + 1
 
 
 def test_a_file_that_was_open_before_a_power_failure_cannot_change_the_new_state(layer, open_file):
