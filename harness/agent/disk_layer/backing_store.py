@@ -70,6 +70,15 @@ class BackingStore:
         """Return the parts of the range that are not holes."""
         return list(find_extents(self._find_descriptor(number), start, end))
 
+    def is_hole(self, number: int, offset: int) -> bool:
+        """Return whether the byte is in a hole. Unlike `list_extents`, this does not search for the end of data."""
+        try:
+            return os.lseek(self._find_descriptor(number), offset, os.SEEK_DATA) != offset
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            return True
+
     def delete(self, number: int) -> None:
         """Release the space of a file."""
         if number in self._descriptors:

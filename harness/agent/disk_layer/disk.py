@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from .backing_store import BackingStore
-from .file import MAX_FILE_SIZE, File
+from .file import MAX_FILE_SIZE, Batch, Discard, File
 from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink
 from .journal import Journal, NameChange
 
@@ -52,6 +52,8 @@ class VolatileDisk:
         self.dirty_since: dict[File, float] = {}
         """The files with an undo log, oldest first."""
         self.undo_size = 0
+        self._in_drive: list[Batch] = []
+        """Direct writes that need no commit, but only a flush of the drive's cache."""
 
     # -- inodes
 
@@ -60,6 +62,7 @@ class VolatileDisk:
         number = next(self._numbers)
         if stat.S_ISREG(attributes.mode):
             self.files[number] = File(number, attributes, self.store)
+            self._note_layout_change(self.files[number])
             return self.files[number]
         if stat.S_ISDIR(attributes.mode):
             return Directory(number, attributes)
@@ -82,9 +85,18 @@ class VolatileDisk:
     def set_attributes(self, inode: Inode, attributes: Attributes) -> None:
         """Change the mode, the owner or the extended attributes."""
         old, inode.attributes, inode.changed_ns = inode.attributes, attributes, time.time_ns()
+        self.touch(inode)
         if old != attributes:
             self.journal.add_attributes(inode, old)
             self._limit_journal()
+
+    def touch(self, inode: Inode) -> None:
+        """Note a change of an inode, if only of its times, that `fsync` has to commit."""
+        inode.changed_in = self.journal.open_transaction()
+
+    def _note_layout_change(self, file: File) -> None:
+        """Note a change of a file's size or extents, which even `fdatasync` has to commit."""
+        file.changed_in = file.layout_changed_in = self.journal.open_transaction()
 
     # -- names
 
@@ -111,19 +123,17 @@ class VolatileDisk:
             NameChange(source, old, moved, returned),
             NameChange(target, new, replaced, moved),
         )
-        if replaced is not None:  # ext4's auto_da_alloc: the data of a replacement is written before its new name
-            for inode in (moved, returned):
-                if isinstance(inode, File):
-                    inode.seal(sequence)
+        if replaced is not None and not exchange and isinstance(moved, File):
+            self._allocate_blocks(moved, sequence)  # the data of a replacement is written before its new name
 
     def _change_names(self, description: bytes, *changes: NameChange) -> int:
         for directory, name, old, new in changes:
             directory.set_entry(name, new)
             if old is not None:
                 old.hold_count += 1
-                old.changed_ns = directory.changed_ns
-            if new is not None:
-                new.changed_ns = directory.changed_ns
+            for inode in filter(None, (old, new)):
+                inode.changed_ns = directory.changed_ns
+                self.touch(inode)
         sequence = self.journal.add_names(description, changes)
         self._limit_journal()
         return sequence
@@ -134,40 +144,63 @@ class VolatileDisk:
         """Write into the cache. `is_mapped`: see `File.write`."""
         if offset + len(data) > MAX_FILE_SIZE:
             raise RefusedError(errno.EFBIG)
+        if offset + len(data) > file.size:
+            self._note_layout_change(file)
         undo_size = file.undo_size
         file.write(offset, data, self.journal.sequence, is_mapped)
         self._note_change(file, undo_size)
 
     def send_to_drive(self, file: File) -> None:
         """Pass the writes so far to the drive's cache, as O_DIRECT does. On ext4, any later sync flushes that."""
+        if file.unwritten:
+            self._note_layout_change(file)
         file.seal(self.journal.advance())
+        if file.layout_changed_in != self.journal.transaction:
+            self._in_drive += file.batches[-1:]
 
     def resize(self, file: File, size: int) -> None:
         """Cut the file off, or extend it with a hole."""
         if size > MAX_FILE_SIZE:
             raise RefusedError(errno.EFBIG)
-        undo_size, sequence = file.undo_size, self.journal.advance()
+        if size != file.size or file.unwritten:
+            self._note_layout_change(file)
+        self._discard(file, Discard(size))
         if size == 0:
-            file.emptied_by = sequence
-        self._note_change(file, undo_size, can_undo=file.resize(size, sequence))
+            file.emptied_by = self.journal.sequence
 
     def punch_hole(self, file: File, start: int, end: int) -> None:
         """Turn the range into zeros, without changing the size."""
+        self.touch(file)
         file.reserved.remove(start, end)
         if start < file.size:
-            undo_size = file.undo_size
-            can_undo = file.punch_hole(start, min(end, file.size), self.journal.advance())
-            self._note_change(file, undo_size, can_undo=can_undo)
+            self._note_layout_change(file)
+            self._discard(file, Discard(start, min(end, MAX_FILE_SIZE - 1)))
+
+    def reserve(self, file: File, start: int, end: int) -> None:
+        """Promise space for the range, without changing the size."""
+        self._note_layout_change(file)
+        file.reserved.add(start, end)
 
     def close(self, file: File) -> None:
-        """Apply ext4's auto_da_alloc: a file that was emptied and written again is flushed when it is closed."""
+        """Flush a file that was emptied and written again, as ext4 does when it is closed."""
         if file.emptied_by is not None:
-            file.seal(self.journal.advance())
+            self._allocate_blocks(file, self.journal.advance())
             self.journal.join(file.emptied_by)
             file.emptied_by = None
 
+    def _allocate_blocks(self, file: File, sequence: int) -> None:
+        """Apply ext4's auto_da_alloc, which does nothing for a file whose dirty pages all have their blocks."""
+        if file.has_delayed_blocks():
+            self._note_layout_change(file)
+            file.seal(sequence)
+
+    def _discard(self, file: File, change: Discard) -> None:
+        undo_size = file.undo_size
+        self._note_change(file, undo_size, can_undo=file.discard(change, self.journal.advance()))
+
     def _note_change(self, file: File, former_undo_size: int, *, can_undo: bool = True) -> None:
         file.modified_ns = file.changed_ns = time.time_ns()
+        self.touch(file)
         if file not in self.dirty_since:
             self.dirty_since[file] = self._clock()
         self.undo_size += file.undo_size - former_undo_size
@@ -177,9 +210,17 @@ class VolatileDisk:
 
     # -- durability
 
-    def sync(self, inode: Inode) -> None:
-        """Do what a successful `fsync` does."""
-        self.journal.sync(inode)
+    def sync(self, inode: Inode, *, data_only: bool = False) -> None:
+        """Do what a successful `fsync` does, or with `data_only` an `fdatasync`.
+
+        For a file, ext4 commits the journal only if that has a change of the file which the call has to save.
+        """
+        self._flush_drive()
+        is_changed = (inode.layout_changed_in if data_only else inode.changed_in) == self.journal.transaction
+        if not isinstance(inode, File) or inode.unwritten or is_changed:
+            self.journal.commit()
+        if not data_only or not isinstance(inode, File):
+            self.journal.sync(inode)
         if isinstance(inode, File) and inode.batches:
             self.undo_size -= inode.undo_size
             inode.sync()
@@ -213,8 +254,13 @@ class VolatileDisk:
             self.write_back(file)
         while journal.records and now - journal.get_oldest().time >= WRITE_BACK_S:
             journal.retire([journal.get_oldest()])
-        if now - journal.opened_at >= COMMIT_INTERVAL_S:
+        if journal.opened_at is not None and now - journal.opened_at >= COMMIT_INTERVAL_S:
+            self._flush_drive()
             journal.commit()
+
+    def _flush_drive(self) -> None:
+        while self._in_drive:
+            self._in_drive.pop().sealed_by = self.journal.committed
 
     def clear_log(self, file: File) -> None:
         """Forget how to undo the changes of a file."""

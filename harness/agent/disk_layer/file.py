@@ -4,13 +4,16 @@ The backing store always has the newest content. The log is a list of batches, e
 that the file had when the batch began. Appended bytes cost no memory, because the old size is enough to undo them.
 
 POSIX promises only the content before the first batch. ext4 promises more: some operations force a file's data out
-with the next commit of the journal. Those *seal* the current batch with their sequence number in the journal.
+with the next commit of the journal. Those *seal* the batches of writes with their sequence number in the journal. A
+change of size is in the journal itself, so it can be durable while the writes before it are not.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from .backing_store import BackingStore
 from .inodes import Attributes, Inode
@@ -38,12 +41,19 @@ class FlippedBit:
     """Whether the newest content has it. It may also be in the undo log."""
 
 
+class Discard(NamedTuple):
+    """The removal of the data in a range. If that reaches `MAX_FILE_SIZE`, its start becomes the file's size."""
+
+    start: int
+    end: int = MAX_FILE_SIZE
+
+
 @dataclass(slots=True)
 class Batch:
-    """Either consecutive writes, or one change of size or hole, which is atomic."""
+    """Either consecutive writes, or one `discard`, which is atomic."""
 
     old_size: int
-    is_atomic: bool = False
+    discard: Discard | None = None
     old_pages: dict[int, bytes] = field(default_factory=dict)
     """By page index. Missing bytes at the end of a page are zeros."""
     written_after: int = 0
@@ -55,6 +65,10 @@ class Batch:
 def list_pages(start: int, end: int) -> range:
     """Return the indexes of the pages that a range of bytes touches."""
     return range(start // PAGE_SIZE, (end + PAGE_SIZE - 1) // PAGE_SIZE) if start < end else range(0)
+
+
+def _round_up(offset: int) -> int:
+    return offset + -offset % PAGE_SIZE
 
 
 class File(Inode):
@@ -71,6 +85,8 @@ class File(Inode):
         """Pages of the last batch that a failed sync has marked as clean."""
         self.reserved = ByteRanges()
         """What `fallocate` has promised. It takes no space in the backing store."""
+        self.unwritten = ByteRanges()
+        """The dirty pages that were holes or only reserved. ext4 changes the file's extents when it writes them."""
         self.emptied_by: int | None = None
         """The sequence number of a truncation to zero, until the file is closed."""
         self.flipped_bit: FlippedBit | None = None
@@ -93,11 +109,23 @@ class File(Inode):
         """Return whether a part of the range is neither written nor reserved."""
         return any(self.list_extents(*gap) != [gap] for gap in self.reserved.find_gaps(start, end))
 
+    def has_delayed_blocks(self) -> bool:
+        """Return whether ext4 has yet to allocate a block for some dirty page."""
+        return any(
+            _round_up(start) + PAGE_SIZE <= end
+            for pages in self.unwritten
+            for start, end in self.reserved.find_gaps(*pages)
+        )
+
     def write(self, offset: int, data: bytes | memoryview, sequence: int, is_mapped: bool) -> None:
         """Write the data. `is_mapped`: it is whole pages of a memory mapping, which include unchanged bytes."""
         end = offset + len(data)
         batch = self.batches[-1] if self.batches and self.batches[-1].sealed_by is None else self._begin_batch()
         batch.written_after = sequence
+        if end > self.size:
+            self.unwritten.add(max(offset - offset % PAGE_SIZE, _round_up(self.size)), _round_up(end))
+        if offset < self.size:
+            self._note_filled_holes(offset, min(end, self.size))
         if offset < batch.old_size:
             self._save_pages(batch, list_pages(offset, min(end, batch.old_size)))
         if self.dropped_pages:
@@ -109,26 +137,41 @@ class File(Inode):
             self.size = end
         self.was_written = True
 
-    def resize(self, size: int, sequence: int) -> bool:
-        """Change the size. Return whether that can be undone; if not, the caller must make the file durable."""
-        can_undo = self._discard(size, self.size, sequence)
-        if size < self.size:
-            self.reserved.remove(size, MAX_FILE_SIZE)
-        self.store.resize(self.number, size)
-        self.size = size
+    def discard(self, change: Discard, sequence: int) -> bool:
+        """Make the change. Return whether it can be undone; if not, the caller must make the file durable."""
+        self.dropped_pages.clear()
+        batch = self._begin_batch(change)
+        batch.sealed_by = sequence
+        extents = [list_pages(*extent) for extent in self.list_extents(change.start, min(change.end, self.size))]
+        can_undo = sum(map(len, extents)) <= MAX_PAGES_PER_OPERATION
+        if can_undo:
+            for pages in extents:
+                self._save_pages(batch, pages)
+        if change.start <= self.size:  # growth keeps what is reserved
+            self.reserved.remove(*change)
+        self.unwritten.remove(_round_up(change.start), change.end - change.end % PAGE_SIZE)
+        self.apply(change)
         return can_undo
 
-    def punch_hole(self, start: int, end: int, sequence: int) -> bool:
-        """Turn a range inside the file into zeros. Return whether that can be undone, as `resize` does."""
-        can_undo = self._discard(start, end, sequence)
-        self.store.punch_hole(self.number, start, end)
-        return can_undo
+    def apply(self, change: Discard) -> None:
+        """Make the change without logging it."""
+        if self.flipped_bit is not None and self.has_flipped_bit(*change):
+            self.flipped_bit.is_present = False
+        if change.end < MAX_FILE_SIZE:
+            self.store.punch_hole(self.number, change.start, change.end)
+        else:
+            self.store.resize(self.number, change.start)
+            self.size = change.start
 
     def seal(self, sequence: int) -> None:
         """Note that on ext4 the present content is durable once that sequence number is committed."""
-        if self.batches and self.batches[-1].sealed_by is None:
-            self.batches[-1].sealed_by = sequence
-            self.dropped_pages.clear()
+        for batch in reversed(self.batches):
+            if batch.sealed_by is None:
+                batch.sealed_by = sequence
+                self.dropped_pages.clear()
+            elif batch.discard is None:
+                break
+        self.unwritten.clear()
 
     def drop_dirty_pages(self) -> None:
         """Do what Linux does when a sync fails: the pages stay in the cache, but no later sync writes them."""
@@ -153,28 +196,20 @@ class File(Inode):
     def clear_log(self) -> None:
         """Make the newest content the durable one."""
         self.batches.clear()
+        self.unwritten.clear()
         self.undo_size = 0
         if self.dropped_pages:
             self.dropped_pages = set()
 
-    def _begin_batch(self, *, is_atomic: bool = False) -> Batch:
-        self.batches.append(batch := Batch(self.size, is_atomic))
+    def _begin_batch(self, discard: Discard | None = None) -> Batch:
+        self.batches.append(batch := Batch(self.size, discard))
         self.undo_size += _BATCH_OVERHEAD
         return batch
 
-    def _discard(self, start: int, end: int, sequence: int) -> bool:
-        """Log an atomic change that removes the data in the range, which may be empty."""
-        self.seal(sequence)
-        batch = self._begin_batch(is_atomic=True)
-        batch.sealed_by = sequence
-        extents = [list_pages(*extent) for extent in self.list_extents(start, end)]
-        can_undo = sum(map(len, extents)) <= MAX_PAGES_PER_OPERATION
-        if can_undo:
-            for pages in extents:
-                self._save_pages(batch, pages)
-        if self.flipped_bit is not None and self.has_flipped_bit(start, end):
-            self.flipped_bit.is_present = False
-        return can_undo
+    def _note_filled_holes(self, start: int, end: int) -> None:
+        for page in list_pages(start, end):
+            if self.store.is_hole(self.number, page * PAGE_SIZE):
+                self.unwritten.add(page * PAGE_SIZE, (page + 1) * PAGE_SIZE)
 
     def _save_pages(self, batch: Batch, pages: range) -> None:
         for page in pages:
@@ -200,6 +235,16 @@ class ByteRanges:
         self._bounds: list[int] = []
         """Starts at even positions and ends at odd ones, in ascending order."""
 
+    def __iter__(self) -> Iterator[tuple[int, int]]:
+        return zip(self._bounds[::2], self._bounds[1::2], strict=True)
+
+    def __bool__(self) -> bool:
+        return bool(self._bounds)
+
+    def clear(self) -> None:
+        """Exclude everything."""
+        self._bounds.clear()
+
     def add(self, start: int, end: int) -> None:
         """Include the range."""
         self._assign(start, end, is_included=True)
@@ -215,5 +260,7 @@ class ByteRanges:
         return list(zip(bounds[::2], bounds[1::2], strict=False))
 
     def _assign(self, start: int, end: int, *, is_included: bool) -> None:
+        if start >= end:
+            return
         first, last = bisect_left(self._bounds, start), bisect_right(self._bounds, end)
         self._bounds[first:last] = [bound for bound, at in ((start, first), (end, last)) if at % 2 != is_included]

@@ -368,7 +368,7 @@ class FileHandlers:
         if mode & _CLEARING_MODES:
             self._disk.punch_hole(file, start, end)
         if reserves:
-            file.reserved.add(start, end)
+            self._disk.reserve(file, start, end)
         if end > file.size and not mode & protocol.FALLOCATE_KEEP_SIZE:
             self._disk.resize(file, end)
         self._faults.count_write()

@@ -36,6 +36,8 @@ class Inode:
         self.name_count = 0
         self.hold_count = 0
         """How many reasons there are to keep it without a name: the kernel knows it, or its removal can be undone."""
+        self.changed_in = self.layout_changed_in = 0
+        """The journal's transactions that `fsync` and `fdatasync` wait for: ext4's i_sync_tid and i_datasync_tid."""
 
     def count_links(self) -> int:
         """Return `st_nlink`."""

@@ -1,6 +1,6 @@
 """The changes of names and attributes that are not durable yet, under both models of a file system.
 
-ext4 commits changes in order, all at once, at any sync. One number describes that: `committed`.
+ext4 collects changes in a *transaction*, and commits them all at once. One number describes that: `committed`.
 
 POSIX promises only that the sync of a directory saves the changes of its entries, and the sync of an inode those of its
 attributes. A record stays in the journal until it is durable in that sense too, and is then *retired*. A record is
@@ -68,18 +68,25 @@ class Journal:
     def __init__(self, clock: Callable[[], float], release: Callable[[Inode], None]) -> None:
         self._clock, self._release = clock, release
         self.sequence = self.committed = 0
-        self.opened_at = 0.0
-        """When the oldest uncommitted change was made."""
+        self.transaction = 1
+        """The number of the transaction that the next commit ends."""
+        self.opened_at: float | None = None
+        """When that transaction got its first change."""
         self.records: OrderedDict[int, Record] = OrderedDict()
         self.held_size = 0
         self._by_topic: dict[Hashable, OrderedDict[int, Record]] = {}
         self._joined: list[tuple[int, int]] = []
 
-    def advance(self) -> int:
-        """Return the next sequence number. Changes that a file logs by itself take one too."""
-        if self.sequence == self.committed:
+    def open_transaction(self) -> int:
+        """Note a change, and return the number of its transaction."""
+        if self.opened_at is None:
             self.opened_at = self._clock()
             self._joined.clear()
+        return self.transaction
+
+    def advance(self) -> int:
+        """Return the next sequence number. Changes that a file logs by itself take one too."""
+        self.open_transaction()
         self.sequence += 1
         return self.sequence
 
@@ -90,7 +97,8 @@ class Journal:
 
     def commit(self) -> None:
         """Make everything durable on ext4."""
-        self.committed = self.sequence
+        self.committed, self.opened_at = self.sequence, None
+        self.transaction += 1
 
     def draw_last_commit(self, random: Random) -> int:
         """Return a sequence number up to which ext4 may have committed by itself."""
@@ -122,8 +130,7 @@ class Journal:
         self._add(Record(self.advance(), self._clock(), b"", (), (inode, old), {inode, topic}, {topic}, held_size))
 
     def sync(self, inode: Inode) -> None:
-        """Make durable what a sync of that inode does, in each model."""
-        self.committed = self.sequence
+        """Make durable what POSIX promises after a sync of that inode."""
         if inode in self._by_topic:
             self.retire(self._by_topic[inode].values())
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import dropwhile
 from random import Random
 from typing import TypedDict
 
@@ -77,29 +78,39 @@ def _roll_back(file: File, last_commit: int | None, random: Random | None) -> in
 
     `last_commit` is None under POSIX. With `random`, the oldest of those batches may survive in part.
     """
+    if last_commit is not None:
+        return _roll_back_to_commit(file, last_commit, random)
     if not file.batches:
         return 0
-    if last_commit is not None:
-        lost = [batch for batch in file.batches if batch.sealed_by is None or batch.sealed_by > last_commit]
-    else:
-        lost = file.batches[random.randrange(len(file.batches)) :] if random else file.batches
-    if not lost:
-        return 0
-    oldest = lost[0]
-    lost_size = sum(_undo(file, batch) for batch in reversed(lost[1:]))
-    if random is None:
-        return lost_size + _undo(file, oldest)
-    if last_commit is None:
-        return lost_size + _tear_freely(file, oldest, random)
+    oldest, *later = file.batches[random.randrange(len(file.batches)) :] if random else file.batches
+    lost_size = sum(_undo(file, batch) for batch in reversed(later))
+    return lost_size + (_tear_freely(file, oldest, random) if random else _undo(file, oldest))
+
+
+def _roll_back_to_commit(file: File, last_commit: int, random: Random | None) -> int:
+    """Undo everything from the first batch that is lost, and then repeat the changes of size that are committed."""
+
+    def is_committed(batch: Batch) -> bool:
+        return batch.sealed_by is not None and batch.sealed_by <= last_commit
+
+    undone = list(dropwhile(is_committed, file.batches))
     # ext4 journals the allocation of blocks, so new data cannot outlive a change that was made before it.
-    if oldest.is_atomic or oldest.written_after > last_commit:
-        return lost_size + _undo(file, oldest)
-    return lost_size + _tear_in_order(file, oldest, random)
+    tearable = [index for index, batch in enumerate(undone) if not batch.discard and batch.written_after <= last_commit]
+    if random and len(tearable) > 1:
+        undone = undone[random.choice(tearable) :]
+    lost_size = 0
+    for batch in reversed(undone):
+        is_torn = tearable and batch is undone[0]
+        lost_size += _tear_in_order(file, batch, random) if random and is_torn else _undo(file, batch)
+    for batch in filter(is_committed, undone):
+        if batch.discard:
+            file.apply(batch.discard)
+    return lost_size
 
 
 def _undo(file: File, batch: Batch) -> int:
     lost_size = _restore(file, batch.old_pages, batch.old_size)
-    return 0 if batch.is_atomic else lost_size
+    return 0 if batch.discard else lost_size
 
 
 def _tear_in_order(file: File, batch: Batch, random: Random) -> int:
@@ -114,7 +125,7 @@ def _tear_in_order(file: File, batch: Batch, random: Random) -> int:
 
 def _tear_freely(file: File, batch: Batch, random: Random) -> int:
     """Keep any of the overwritten pages, and any of the appended ones, under any size."""
-    if batch.is_atomic:
+    if batch.discard:
         return _undo(file, batch) if random.random() >= _SURVIVAL_CHANCE else 0
     size = random.choice((batch.old_size, random.randint(batch.old_size, file.size), file.size))
     pages = _draw_lost_pages(batch, random)

@@ -60,6 +60,7 @@ INIT_BIG_WRITES, INIT_MAX_PAGES, INIT_CACHE_SYMLINKS = 1 << 5, 1 << 22, 1 << 23
 INIT_EXPLICIT_INVAL_DATA, INIT_HANDLE_KILLPRIV_V2 = 1 << 25, 1 << 28
 SET_MODE, SET_UID, SET_GID, SET_SIZE, SET_ATIME, SET_MTIME = (1 << bit for bit in range(6))
 SET_MTIME_NOW, SET_KILL_SUIDGID = 1 << 8, 1 << 11
+FSYNC_DATA_ONLY = 1 << 0
 OPEN_KEEP_CACHE, OPEN_NO_FLUSH = 1 << 1, 1 << 5
 WRITE_CACHE, WRITE_KILL_SUIDGID = 1 << 0, 1 << 2
 RENAME_NOREPLACE, RENAME_EXCHANGE = 1 << 0, 1 << 1
@@ -79,6 +80,7 @@ RENAME2_IN = Struct("=QI4x")  # the same, flags
 LINK_IN = Struct("=Q")  # node id of the file
 OPEN_IN = Struct("=I4x")  # flags of open
 RELEASE_IN = Struct("=Q16x")  # handle
+FSYNC_IN = Struct("=8xI4x")  # flags
 READ_IN = Struct("=QQI20x")  # handle, offset, size
 WRITE_IN = Struct("=8xQII8xI4x")  # offset, size, flags of the write, flags of open
 FALLOCATE_IN = Struct("=8xQQI4x")  # offset, size, mode

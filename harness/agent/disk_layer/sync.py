@@ -19,15 +19,17 @@ from .faults import Faults
 from .file import File
 from .inodes import Inode
 from .node_ids import NodeIds
+from .protocol import FSYNC_DATA_ONLY, FSYNC_IN
 
 _KILL_POLL_S = 0.005
 _WRITE_BACK_POLL_S = 1.0
 _SIGKILL_MASK = 1 << (signal.SIGKILL - 1)
 
 
-class _DelayedSync(NamedTuple):
+class _Sync(NamedTuple):
     unique: int
     inode: Inode
+    data_only: bool
     thread_id: int
     started: float
 
@@ -39,17 +41,18 @@ class SyncHandler:
         self, disk: VolatileDisk, ids: NodeIds, faults: Faults, connection: Connection, lock: threading.Lock
     ) -> None:
         self._disk, self._ids, self._faults, self._connection = disk, ids, faults, connection
-        self._delayed: list[_DelayedSync] = []
+        self._delayed: list[_Sync] = []
         self._has_work = threading.Condition(lock)
 
     def sync(self, request: Request) -> None:
         """Handle FSYNC and FSYNCDIR."""
-        inode = self._ids.get_inode(request.node_id)
+        inode, [flags] = self._ids.get_inode(request.node_id), request.unpack(FSYNC_IN)
+        sync = _Sync(request.unique, inode, bool(flags & FSYNC_DATA_ONLY), request.pid, time.monotonic())
         if not self._faults.sync_delay_s:
-            self._complete(request.unique, inode)
+            self._complete(sync)
             return
         self._faults.counts.delayed += 1
-        self._delayed.append(_DelayedSync(request.unique, inode, request.pid, time.monotonic()))
+        self._delayed.append(sync)
         self._has_work.notify()
 
     def abandon_delayed(self) -> None:
@@ -72,20 +75,21 @@ class SyncHandler:
                 else:
                     self._has_work.wait(_WRITE_BACK_POLL_S)
 
-    def _compute_remaining_s(self, sync: _DelayedSync) -> float:
+    def _compute_remaining_s(self, sync: _Sync) -> float:
         """The present delay counts, so that the end of the fault ends all waits."""
         return sync.started + self._faults.sync_delay_s - time.monotonic()
 
-    def _try_to_end(self, sync: _DelayedSync) -> bool:
+    def _try_to_end(self, sync: _Sync) -> bool:
         if _is_being_killed(sync.thread_id):  # it cannot exit before it has an answer, which it will never see
             self._connection.reply(sync.unique, error=errno.EINTR)
         elif self._compute_remaining_s(sync) <= 0:
-            self._complete(sync.unique, sync.inode)
+            self._complete(sync)
         else:
             return False
         return True
 
-    def _complete(self, unique: int, inode: Inode) -> None:
+    def _complete(self, sync: _Sync) -> None:
+        unique, inode = sync.unique, sync.inode
         if self._faults.sync_error:
             self._faults.counts.failed += 1
             # Linux would report the loss to every open description of the file, but only this one learns of it here.
@@ -94,7 +98,7 @@ class SyncHandler:
             self._connection.reply(unique, error=errno.EIO)
         else:
             self._faults.counts.synced += 1
-            self._disk.sync(inode)
+            self._disk.sync(inode, data_only=sync.data_only)
             self._connection.reply(unique)
 
 

@@ -44,6 +44,7 @@ class _Sync(NamedTuple):
     """A sync in progress, of one file or of all. Faults affect it only if it `is_on_disk`."""
 
     file_id: FileId | None
+    data_only: bool
     is_on_disk: bool
     due_ns: int
     owner: object
@@ -91,12 +92,12 @@ class HostDisk:
 
     # -- syncs
 
-    def begin_sync(self, path: str | None, owner: object, answer: Callable[[int], object]) -> None:
+    def begin_sync(self, path: str | None, data_only: bool, owner: object, answer: Callable[[int], object]) -> None:
         """Sync a file, or all files, and then call `answer` with 0 or an error number."""
         file_id = None if path is None else identify(path)
         is_on_disk = self.mirror is not None and (path is None or self.mirror.knows(file_id))
         due_ns = self._loop.now_ns + _SYNC_NS + int(self._random.random() * _SYNC_JITTER_NS)
-        self._syncs.append(sync := _Sync(file_id, is_on_disk, due_ns, owner, answer))
+        self._syncs.append(sync := _Sync(file_id, data_only, is_on_disk, due_ns, owner, answer))
         if is_on_disk and self.setting.sync_delay_ms:
             self._counts = self._counts._replace(delayed=self._counts.delayed + 1)
         self._loop.at(self._compute_end_ns(sync), self._finish_sync, sync)
@@ -123,7 +124,7 @@ class HostDisk:
             if sync.file_id is None:
                 self.mirror.sync_all()
             else:
-                self.mirror.sync(sync.file_id)
+                self.mirror.sync(sync.file_id, sync.data_only)
             self._state = self._state._replace(syncs=self._state.syncs + 1)
             sync.answer(0)
 
@@ -237,11 +238,12 @@ class DiskMirror:
 
     # -- durability
 
-    def sync(self, file_id: FileId) -> None:
+    def sync(self, file_id: FileId, data_only: bool = False) -> None:
         self._catch_up()
         if (inode := self._find(file_id)) is not None:
             self._update_content(inode)
-            self._disk.sync(inode)
+            self._disk.touch(inode)  # a write may have repeated the bytes that were there
+            self._disk.sync(inode, data_only=data_only)
 
     def sync_all(self) -> None:
         self.update()
@@ -294,7 +296,9 @@ class DiskMirror:
             if file in self._synchronous:
                 self._update_content(file)
                 if file.batches:  # even if nothing differs: a write may have repeated the bytes that were there
-                    self._disk.sync(file)
+                    flags = self._list_open_flags(file_id)
+                    data_only = bool(flags) and all(opened & os.O_SYNC == os.O_DSYNC for opened in flags)
+                    self._disk.sync(file, data_only=data_only)
                 if not self._list_open_flags(file_id):
                     del self._synchronous[file]
             if file.emptied_by is not None and not self._list_open_flags(file_id):

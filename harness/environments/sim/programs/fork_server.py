@@ -82,7 +82,7 @@ class _ServerMachine:
     def before_synchronous_write(self, path: str) -> None:
         self.require_node()
 
-    def begin_sync(self, path: str | None, answer: Callable[[int], object]) -> bool:
+    def begin_sync(self, path: str | None, data_only: bool, answer: Callable[[int], object]) -> bool:
         answer(0)
         return False
 

@@ -179,8 +179,8 @@ class Program:
         elif kind == "message":
             self.on_message(*arguments)
         elif kind == "sync":
-            number, descriptor = arguments
-            self._sync(f"/proc/{self._channel.pid}/fd/{descriptor}", partial(self.post, "synced", number))
+            number, descriptor, data_only = arguments
+            self._sync(f"/proc/{self._channel.pid}/fd/{descriptor}", data_only, partial(self.post, "synced", number))
         elif kind == "exit":
             self.kill()
             self._on_exit(self, *arguments)
@@ -222,7 +222,7 @@ class Program:
         for mirror in self._list_mirrors():
             mirror.before_synchronous_write(path)
 
-    def begin_sync(self, path: str | None, answer: Callable[[int], object]) -> bool:
+    def begin_sync(self, path: str | None, data_only: bool, answer: Callable[[int], object]) -> bool:
         """Suspend the step until the disk has finished. What the program has sent so far leaves before that."""
 
         def finish(error: int) -> None:
@@ -232,7 +232,7 @@ class Program:
 
         def begin() -> None:
             self._is_suspended = True
-            self._sync(path, lambda error: self._continue_at(self._loop.now_ns, partial(finish, error)))
+            self._sync(path, data_only, lambda error: self._continue_at(self._loop.now_ns, partial(finish, error)))
 
         if outputs := self._channel.take_outputs():
             self._apply_outputs(outputs, outputs[-1][0], begin)
@@ -240,7 +240,7 @@ class Program:
             begin()
         return True
 
-    def _sync(self, path: str | None, answer: Callable[[int], object]) -> None:
+    def _sync(self, path: str | None, data_only: bool, answer: Callable[[int], object]) -> None:
         """Sync a file on the disk that has it."""
         owners = (disk for disk in self._disks if path and disk.mirror and disk.mirror.knows(identify(path)))
-        next(owners, self._host.disk).begin_sync(path, self, answer)
+        next(owners, self._host.disk).begin_sync(path, data_only, self, answer)

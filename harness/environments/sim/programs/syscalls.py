@@ -76,7 +76,7 @@ class Machine(Protocol):
     def before_truncation(self, path: str, size: int) -> None: ...
     def before_synchronous_write(self, path: str) -> None: ...
 
-    def begin_sync(self, path: str | None, answer: Callable[[int], object]) -> bool:
+    def begin_sync(self, path: str | None, data_only: bool, answer: Callable[[int], object]) -> bool:
         """Sync a file, or all files, and call `answer` with 0 or an error number. Return whether that comes later."""
 
 
@@ -193,7 +193,7 @@ class CallHandler:
         if is_misaligned or (path is not None and not (os.path.isfile(path) or os.path.isdir(path))):
             call.continue_call()  # the real kernel knows what to answer
             return False
-        return self._machine.begin_sync(path, call.return_error)  # an error of 0 is success
+        return self._machine.begin_sync(path, number != _FSYNC, call.return_error)  # an error of 0 is success
 
     def _read_clock(self, call: Notification) -> None:
         number, (first, second, *_) = call.call.number, call.arguments

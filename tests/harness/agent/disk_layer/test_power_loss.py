@@ -24,12 +24,13 @@ class History:
 
     def start_over(self):
         self.trees = [self.copy_tree()]
-        """Every tree since the last sync of anything."""
+        """Every tree since the last commit."""
         self.versions = {file: [read_all(file)] for file in self.disk.files.values()}
         """Every content since the last sync of the file."""
         self.committed = {file: versions[0] for file, versions in self.versions.items()}
+        self.resized = set()
         self.forced = {}
-        """The content that ext4 writes with its next commit."""
+        """The content that each file has on ext4 after its next commit."""
         self.synced_names = {directory: self.copy_names(directory) for directory in self.list_inodes(Directory)}
 
     def copy_tree(self):
@@ -77,10 +78,9 @@ class History:
             return
         if replaced is not None and not exchange and (type(moved) is not type(replaced) or has_entries(replaced)):
             return
+        if replaced is not None and not exchange and isinstance(moved, File) and moved.has_delayed_blocks():
+            self.forced[moved] = read_all(moved)
         self.disk.rename(source, old, target, new, exchange=exchange)
-        for inode in () if replaced is None else (moved, replaced) if exchange else (moved,):
-            if isinstance(inode, File):
-                self.forced[inode] = read_all(inode)
 
     def chmod(self):
         file = self.random.choice(self.list_inodes(File))
@@ -99,25 +99,30 @@ class History:
     def resize(self):
         file, size, _ = self.draw_range()
         self.disk.resize(file, size)
-        self.force(file)
+        self.resized.add(file)
+        self.force(file, lambda old: old[:size].ljust(size, b"\0"))
 
     def punch(self):
         file, start, end = self.draw_range()
         if start < file.size:
             self.disk.punch_hole(file, start, end)
-            self.force(file)
+            self.force(file, lambda old: (old[:start] + bytes(end - start) + old[end:])[: len(old)])
 
-    def force(self, file):
-        self.forced[file] = read_all(file)
-        self.versions[file].append(read_all(file))
+    def force(self, file, change):
+        """Note a change that is in the journal, and can therefore outlive any of the writes before it."""
+        self.forced[file] = change(self.forced.get(file, self.committed[file]))
+        self.versions[file] = [*dict.fromkeys([*self.versions[file], *map(change, self.versions[file])])]
 
     def sync(self):
-        self.disk.sync(inode := self.random.choice(self.list_inodes(self.random.choice((File, Directory)))))
+        inode, transaction = self.random.choice(self.list_inodes((File, Directory))), self.disk.journal.transaction
+        self.disk.sync(inode, data_only=self.random.random() < 0.5)
         if isinstance(inode, File):
-            self.forced[inode], self.versions[inode] = read_all(inode), [read_all(inode)]
+            self.committed[inode] = self.forced[inode] = read_all(inode)
+            self.versions[inode] = [read_all(inode)]
         else:
             self.synced_names[inode] = self.copy_names(inode)
-        self.trees, self.committed, self.forced = [], self.committed | self.forced, {}
+        if self.disk.journal.transaction != transaction:  # test_ext4.py checks when that happens
+            self.trees, self.committed, self.forced = [], self.committed | self.forced, {}
 
     def check(self, torn, posix):
         self.disk.assert_well_formed()
@@ -128,7 +133,7 @@ class History:
             assert self.synced_names.get(directory, {}).items() <= self.copy_names(directory).items()
         for file in self.list_inodes(File):
             if torn:
-                assert_made_of(read_all(file), self.versions[file], posix)
+                assert_made_of(read_all(file), self.versions[file], posix or file in self.resized)
             else:
                 assert read_all(file) == (self.versions[file][0] if posix else self.committed[file])
 
@@ -138,7 +143,7 @@ def has_entries(inode):
 
 
 def assert_made_of(content, versions, may_have_holes):
-    """Each page is that of some version. Only POSIX allows zeros where that version ended."""
+    """Each page is that of some version. Only POSIX or a change of size allows zeros where that version ended."""
     assert min(map(len, versions)) <= len(content) <= max(map(len, versions))
     for start in range(0, len(content), PAGE_SIZE):
         page = content[start : start + PAGE_SIZE]
@@ -208,6 +213,13 @@ def write_directly_and_sync_something_else(disk, file):
     disk.sync(disk.root)
 
 
+def write_directly_and_sync_the_data_of_something_else(disk, file):
+    disk.sync(other := disk.add("b"))
+    disk.write(file, 0, b"new")
+    disk.send_to_drive(file)
+    disk.sync(other, data_only=True)
+
+
 def forget_to_sync_the_parent(disk, _):
     directory = disk.add("d", attributes=DIRECTORY)
     disk.sync(disk.add("d/b", b"new"))
@@ -230,6 +242,7 @@ def move_into_a_new_directory_and_sync_the_old_one(disk, _):
         (rewrite, {"a": b"old"}, {"a": b"old"}),
         (rewrite_and_sync_something_else, {"a": b"new"}, {"a": b"old"}),
         (write_directly_and_sync_something_else, {"a": b"new"}, {"a": b"old"}),
+        (write_directly_and_sync_the_data_of_something_else, {"a": b"new", "b": b""}, {"a": b"old"}),
         (forget_to_sync_the_parent, {"a": b"old", "d/b": b"new"}, {"a": b"old"}),
         (move_into_a_new_directory_and_sync_the_old_one, {"d/e/a": b"old"}, {"d/e/a": b"old"}),
     ],
@@ -237,6 +250,43 @@ def move_into_a_new_directory_and_sync_the_old_one(disk, _):
 def test_ext4_keeps_more_than_posix_promises(scenario, on_ext4, under_posix):
     assert list_outcomes(scenario) == [on_ext4]
     assert list_outcomes(scenario, posix=True) == [under_posix]
+
+
+@pytest.mark.parametrize(
+    ("offset", "data_only", "is_committed"),
+    [(0, True, False), (0, False, True), (3, True, True), (None, False, False)],
+    ids=["overwrite and fdatasync", "overwrite and fsync", "append and fdatasync", "only fsync"],
+)
+def test_a_sync_saves_other_files_names_only_if_it_has_to_commit_a_change_of_its_own(offset, data_only, is_committed):
+    def scenario(disk, file):
+        disk.add("b")
+        if offset is not None:
+            disk.write(file, offset, b"new")
+        disk.sync(file, data_only=data_only)
+
+    [files] = list_outcomes(scenario)
+    assert (b"new" in files["a"], "b" in files) == (offset is not None, is_committed)
+
+
+@pytest.mark.parametrize(("size", "survivor"), [(2, b"ol"), (3, b"old"), (5, b"old\0\0")])
+def test_a_change_of_size_does_not_save_the_writes_before_it(size, survivor):
+    def scenario(disk, file):
+        disk.write(file, 0, b"new")
+        disk.resize(file, size)
+        disk.sync(disk.root)
+
+    assert list_outcomes(scenario) == [{"a": survivor}]
+
+
+def test_a_replacement_is_not_flushed_if_its_space_was_reserved():
+    def scenario(disk, _):
+        disk.reserve(file := disk.add("b"), 0, 3)
+        disk.resize(file, 3)
+        disk.write(file, 0, b"new")
+        disk.move("b", "a")
+        disk.sync(disk.root)
+
+    assert list_outcomes(scenario) == [{"a": bytes(3)}]
 
 
 def test_only_posix_separates_a_truncation_from_the_rewrite():

@@ -36,16 +36,16 @@ _sync_errors: dict[int, int] = {}
 _syncing: list[scheduler.Thread] = []
 
 
-def _sync(fd: Any) -> None:
+def _sync(name: str, fd: Any) -> None:
     """Wait for the simulated disk, while other threads continue."""
     descriptor = to_descriptor(fd)
     channel.require_node()
     if channel.is_forked_child or stat.S_IFMT(_real["fstat"](descriptor).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
-        _real["fsync"](descriptor)  # the harness answers it, as it does for C code
+        _real[name](descriptor)  # the harness answers it, as it does for C code
         return
     copy, number = _real["dup"](descriptor), next(_sync_numbers)  # another thread may close the original
     try:
-        channel.emit("sync", number, copy)
+        channel.emit("sync", number, copy, name == "fdatasync")
         while number not in _sync_errors:
             scheduler.wait_in(_syncing, None)
     finally:
@@ -133,8 +133,8 @@ class _SortedScan:
 
 def install() -> None:
     replacements = {
-        "fsync": _sync,
-        "fdatasync": _sync,
+        "fsync": lambda fd: _sync("fsync", fd),
+        "fdatasync": lambda fd: _sync("fdatasync", fd),
         "stat": _get_status,
         "fstat": lambda fd: _get_status(fd),
         "lstat": lambda path, *, dir_fd=None: _get_status(path, dir_fd=dir_fd, follow_symlinks=False),
