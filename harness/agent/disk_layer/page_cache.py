@@ -83,12 +83,12 @@ class PageCache:
         return self._directory
 
     def _use_file(self, node_id: int, action: Callable[[int], object]) -> bool:
-        """Call the function with a descriptor of the file. Return False if its id has become stale."""
+        """Call the function with a descriptor of the file. Return False if its id is stale, or it cannot be opened."""
         directory, name = self._open_directory(), b"%d" % node_id
         with self._connection.wait_for_daemon():
             try:
                 file = os.open(name, os.O_RDONLY, dir_fd=directory)
-            except FileNotFoundError:
+            except (FileNotFoundError, PermissionError):
                 return False
             with suppress(OSError):  # an earlier failure to write back, which the node learns of by itself
                 action(file)

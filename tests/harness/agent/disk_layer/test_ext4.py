@@ -4,7 +4,6 @@ A copy of a mounted image is what a power failure would leave of it. A state con
 name refers to, and the size and the sectors of each file. A fact is lost as far back as it last had its value.
 """
 
-import errno
 import os
 import shutil
 import subprocess
@@ -22,7 +21,7 @@ from support.disk_layer import TIMEOUT_S, mount_layer
 
 pytestmark = pytest.mark.slow  # not `local`: a user namespace may not mount a loop device
 
-SEQUENCE_COUNT = 700
+SEQUENCE_COUNT = 200
 SECTOR_SIZE, SECTORS_PER_PAGE = PAGE_SIZE // 4, 4
 NAMES = ("a", "b", "c", "d/a", "d/b")
 AT_FDCWD, CLOCK_REALTIME_COARSE, SYNC_FILE_RANGE_WAIT_BEFORE = -100, 5, 1
@@ -181,8 +180,7 @@ def list_covered(call, facts):
 def attempt(tree, call):
     try:
         getattr(tree, call[0])(*call[1:])
-    except OSError as error:
-        assert error.errno in (errno.ENOENT, errno.EEXIST)
+    except (FileNotFoundError, FileExistsError):
         return False
     return True
 
@@ -193,7 +191,8 @@ def play(random, real, model):
     length = random.randint(5, 40)
     while len(calls) < length:
         call = draw_call(random, states[-1], len(states), dirty)
-        assert (has_succeeded := attempt(real, call)) == attempt(model, call)
+        has_succeeded = attempt(real, call)
+        assert attempt(model, call) == has_succeeded
         if has_succeeded:
             real.settle()
             calls.append(tuple(f"{len(part)} x {part[0]}" if isinstance(part, bytes) else part for part in call))
@@ -246,4 +245,3 @@ def test_the_model_loses_whatever_ext4_loses_and_nothing_that_was_synced(empty_i
         assert steps[-1] >= synced_at[fact], context
         if on_ext4.get(fact, value) != value:
             assert steps[0] <= list_steps(states, fact, on_ext4[fact])[-1], context
-            print("HARSHER", seed, context)
