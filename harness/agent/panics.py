@@ -17,6 +17,7 @@ MAX_OUTPUT_BYTES = 4 << 20
 _MAX_SILENCE_S = 1.0
 _MAX_MESSAGE_LENGTH = 500
 
+_COLOUR = r"\x1b\[[\d;]*m"
 _INDENTED = r"(?:[ \t].*\n)*+"
 _MESSAGE = r"(?:.*\n){1,30}?"
 _GO_STACK = r"[ \t].*|goroutine \d+ .*|\S+\(.*\)|created by .*|\.\.\..*|\w+ +0x[0-9a-f]+|-+|exit status \d+"
@@ -85,26 +86,27 @@ _RUNTIMES = (
 
 def add_output(ending: ProcessExit, output: str, silent_s: float = 0.0) -> ProcessExit:
     """Return the exit with what the end of that process's own output says, which it printed `silent_s` earlier."""
-    lines = [line.rstrip() for line in output.split("\n") if line.strip()]
+    lines = [line.rstrip() for line in re.sub(_COLOUR, "", output).split("\n") if line.strip()]
     ending = ending._replace(last_lines=tuple(line.strip() for line in lines[-MAX_LAST_LINES:]))
     text = re.sub(_IGNORED_EXCEPTION, "", "".join(f"{line}\n" for line in lines), flags=re.MULTILINE)
-    for runtime in () if ending.is_foreign else _RUNTIMES:
-        if (report := _find_last_report(runtime, text, ending.code, silent_s)) is None:
-            continue
-        if re.search(_OUT_OF_MEMORY, re.sub(r"(?m)^[ \t]+[^ \t|].*", "", report[0])):  # not in quoted source code
-            return ending._replace(is_out_of_memory=True)
-        if ending.code in runtime.statuses and not re.search(_OTHER_CAUSES, report[0], re.MULTILINE):
-            message = report.groupdict().get("message") or re.sub(r":\n", ": ", report[0], count=1).partition("\n")[0]
-            return ending._replace(panic=Panic(runtime.name, message[:_MAX_MESSAGE_LENGTH]))
-    return ending
+    headers = [(header.start(), each) for each in _RUNTIMES for header in re.finditer(f"(?m)^(?:{each.header})", text)]
+    if ending.is_foreign or not headers:
+        return ending
+    start, runtime = max(headers, key=lambda header: header[0])
+    report = re.match(runtime.report, text[start:])
+    if report is None or _was_survived(runtime, report, ending.code, silent_s):
+        return ending
+    if re.search(_OUT_OF_MEMORY, re.sub(r"(?m)^[ \t]+[^ \t|].*", "", report[0])):  # not in quoted source code
+        return ending._replace(is_out_of_memory=True)
+    if ending.code not in runtime.statuses or re.search(_OTHER_CAUSES, report[0], re.MULTILINE):
+        return ending
+    message = report.groupdict().get("message") or re.sub(r"\A(.*):\n", r"\1: ", report[0]).partition("\n")[0]
+    return ending._replace(panic=Panic(runtime.name, message[:_MAX_MESSAGE_LENGTH]))
 
 
-def _find_last_report(runtime: _Runtime, text: str, status: int, silent_s: float) -> re.Match[str] | None:
-    """Return the runtime's last report, unless the process seems to have survived it."""
-    start = max((header.start() for header in re.finditer(rf"(?m)^(?:{runtime.header})", text)), default=None)
-    if start is None or (report := re.match(runtime.report, text[start:])) is None:
-        return None
+def _was_survived(runtime: _Runtime, report: re.Match[str], status: int, silent_s: float) -> bool:
+    """Return whether the process seems to have gone on after the report."""
     later_lines = report.string.count("\n", report.end())
     if status == runtime.fatal_status and re.match(runtime.fatal_report, report[0], re.MULTILINE):
-        return report if later_lines <= runtime.later_lines else None
-    return report if not later_lines and silent_s <= _MAX_SILENCE_S else None
+        return later_lines > runtime.later_lines
+    return later_lines > 0 or silent_s > _MAX_SILENCE_S

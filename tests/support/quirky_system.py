@@ -17,6 +17,15 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 port, call_s, boot_s, ending = int(sys.argv[1]), float(sys.argv[2]), float(sys.argv[3]), sys.argv[4]
 
 def end():
+    if ending == "exception":
+        if os.path.exists("data/has-ended"):
+            return
+        open("data/has-ended", "w").close()
+        try:
+            registers[None]
+        except KeyError:
+            sys.excepthook(*sys.exc_info())
+            os._exit(1)
     print("panic: index out of range")
     print("  in main.go:17", flush=True)
     os._exit(int(ending)) if ending.isdigit() else os.kill(os.getpid(), getattr(signal, ending))
@@ -62,7 +71,7 @@ class Quirky(System):
     settings = {  # noqa: RUF012 - as in examples
         "call": ["0.01", "1.1"],
         "boot": ["0", "5"],
-        "end": ["none", "SIGSEGV", "SIGABRT", "3", "at-start"],
+        "end": ["none", "SIGSEGV", "SIGABRT", "3", "at-start", "exception"],
     }
 
     def files(self, node, nodes):

@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from splitbrain import Event, System, Verdict
+from splitbrain.harness.agent.measurements import Panic
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
 from splitbrain.harness.checks.crashes import check_exits
@@ -15,9 +16,10 @@ from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.environments.base import OutputRange
+from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.replay.artefact import first_signature
-from splitbrain.harness.signature import Signature, all_signatures
+from splitbrain.harness.signature import Signature, all_signatures, is_recovery_failure_of_crash
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.systems.builtin.raft import Raft
@@ -54,6 +56,29 @@ def test_other_exits_are_reported_without_failing_the_run(status, policy):
     assert results.verdict is Verdict.VALID
     assert "panic: no space" in results.checks["exits"].detail
     assert [(row.node, row.is_failure, len(row.last_lines)) for row in results.exits] == [("n1", False, 3)]
+
+
+def judge_panic(policy=ADAPTER, status=1, **details):
+    ending = decode_exit_status(7, status)._replace(**details)
+    return check_exits([Exit("n1", ending, 0, 1)], policy)
+
+
+def test_a_panic_fails_the_run_with_a_signature_that_omits_its_details():
+    checks = [judge_panic(panic=Panic("an uncaught Python exception", f"KeyError: {key}")) for key in ("7", "'a'")]
+    crash = Signature("exits", "a node exited with code 1 after an uncaught Python exception KeyError")
+    assert [(check.verdict, all_signatures("exits", check)) for check in checks] == [(Verdict.INVALID, [crash])] * 2
+    accepted = [Signature("recovery", f"a node exited with code {code}") for code in ("1 KeyError", "1", "12")]
+    assert [is_recovery_failure_of_crash(failure, crash) for failure in accepted] == [True, True, False]
+
+
+def test_a_panic_changes_nothing_for_an_exit_that_is_expected_or_forbidden():
+    panic, strict = Panic("a Go panic", "panic: no"), ExitPolicy(True, True)
+    assert judge_panic(ExitPolicy(False, True, [1]), panic=panic).verdict is Verdict.VALID
+    assert all_signatures("", judge_panic(strict, panic=panic)) == all_signatures("", judge_panic(strict))
+
+
+def test_an_abort_for_lack_of_memory_is_no_crash():
+    assert judge_panic(status=-signal.SIGABRT, is_out_of_memory=True).verdict is Verdict.VALID
 
 
 def test_a_crash_that_corrupted_data_may_explain_is_unknown_and_hides_no_other():
@@ -173,3 +198,21 @@ def test_a_crash_during_startup_is_invalid(tmp_path):
 def test_a_node_is_started_again_after_an_expected_abort(tmp_path):
     results = run_json(write_adapter(tmp_path, "expected_exits = ['SIGABRT']"), "--tuning", "end=SIGABRT")
     assert [results["checks"][name]["verdict"] for name in ("exits", "recovery")] == ["valid", "valid"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("env", ["local", "sim"])
+def test_an_uncaught_exception_is_invalid_under_faults(tmp_path, env):
+    if env == "sim" and (reason := support.why_unavailable()):
+        pytest.skip(reason)
+    options = ["--env", env, "--tuning", "end=exception", "--nemesis", "kill:interval=1", "--time-limit", "2"]
+    results = run_json(write_adapter(tmp_path), *options, "--recovery-timeout", "2")
+    assert results["verdict"] == "invalid"
+    assert results["checks"]["exits"]["violation"]["rule"].endswith("uncaught Python exception KeyError")
+
+
+@pytest.mark.slow
+def test_fail_fast_sees_an_uncaught_exception(tmp_path):
+    results = run_json(write_adapter(tmp_path), "--tuning", "end=exception", "--time-limit", "3600", "--fail-fast")
+    assert results["checks"]["exits"]["verdict"] == "invalid"
+    assert "ended_early" in results

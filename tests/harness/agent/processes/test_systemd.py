@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
@@ -102,6 +103,19 @@ def test_a_unit_starts_that_was_started_often_or_is_ready_late(systemd: Path, di
         systemd.with_name(trouble).touch()
         start()
         assert is_active()
+
+
+def test_a_panic_is_found_in_the_journal_after_systemd_has_restarted_the_unit(systemd: Path, directory: Path) -> None:
+    report = ["panic: lost a term", "goroutine 1 [running]:", "main.main()", "\t/kv/main.go:7 +0x1"]
+    entries = []
+    for pid, lines in enumerate([[*report, "serving"], report, []], 1):
+        entries += [{"_SYSTEMD_INVOCATION_ID": f"i{pid}", "_PID": str(pid), "MESSAGE": line} for line in lines]
+        entries += [{"INVOCATION_ID": f"i{pid}", "EXIT_CODE": "exited", "EXIT_STATUS": "2", "COMMAND": "ExecStart"}]
+    journal = "\n".join(json.dumps({"__REALTIME_TIMESTAMP": "1", **entry}) for entry in entries)
+    systemd.with_name("journalctl").write_text(f"#!/bin/sh\ncat <<'END'\n{journal}\nEND\n")
+    systemd.with_name("journalctl").chmod(0o755)
+    exits = SystemdService("demo", directory).unexpected_exits()
+    assert [(ending.pid, ending.code, ending.panic.message) for ending in exits] == [(2, 2, report[0])]
 
 
 def test_a_step_of_cleaning_that_fails_stops_no_other_and_can_be_repeated(systemd: Path, directory: Path) -> None:
