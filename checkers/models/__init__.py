@@ -13,7 +13,7 @@ from splitbrain.checkers.models.lock import fenced_lock, lock, mutex, reentrant_
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, NotApplicableError, State, Step
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
-from splitbrain.checkers.models.properties import EVENTUAL, is_property_model, log, total_queue
+from splitbrain.checkers.models.properties import EVENTUAL, LINEARIZABLE, is_property_model, log, total_queue
 from splitbrain.checkers.models.queue import priority_queue, queue, stack, unordered_queue
 from splitbrain.checkers.models.register import (
     cas_argument,
@@ -25,7 +25,7 @@ from splitbrain.checkers.models.register import (
     versioned_register,
 )
 from splitbrain.checkers.models.set import set_model
-from splitbrain.checkers.models.transactions import list_append, rw_register
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, list_append, rw_register
 from splitbrain.checkers.models.unique_ids import unique_ids
 
 __all__ = [
@@ -109,6 +109,15 @@ def get(name: str, initial: object = None) -> Model:
 def claims_linearizability(name: str, consistency: str | None = None) -> bool:
     """Return whether the verdict of the built-in model or workload with that name is about linearizability."""
     return consistency != EVENTUAL and name not in _list_weaker_models()
+
+
+def name_promise(name: str, consistency: str | None = None, isolation: str | None = None) -> str:
+    """Return what people call the check of a history by that model or workload, such as "serializable"."""
+    if isolation is not None or name in (LIST_APPEND, RW_REGISTER):
+        return isolation or "isolation"
+    if consistency == EVENTUAL or name.startswith(f"{EVENTUAL}-"):
+        return EVENTUAL
+    return LINEARIZABLE if claims_linearizability(name) else "history"
 
 
 @cache

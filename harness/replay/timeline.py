@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import formats
 from splitbrain.checkers.history import HistoryError, Process
+from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import logs
 from splitbrain.harness.environments.base import Origin
@@ -99,8 +100,15 @@ def find_earlier_violations(results: SavedResults, check: str) -> dict[str, Time
         violation = _find_violation(results, name)
         entry = violation and _build_violation_entry(violation, results.origin)
         if entry and (end_s is None or entry.time_s < end_s):
-            entries[name] = TimelineEntry(entry.time_s, "violation", f"check {short(name)}: {entry.text}")
+            entries[name] = TimelineEntry(entry.time_s, "violation", f"check {_label(results, name)}: {entry.text}")
     return entries
+
+
+def _label(results: SavedResults, check: str) -> str:
+    """Return the name of a failed check for people. That of the history is named after its promise."""
+    isolation, violation = results.checks[check].isolation, _find_violation(results, check) or _Violation()
+    level = isolation.level if isolation else None
+    return short(name_promise(violation.model, isolation=level) if check == "linearizable" else check)
 
 
 def violation_s(results: SavedResults, check: str) -> float | None:
@@ -151,6 +159,7 @@ class _Violation(msgspec.Struct, frozen=True):
     """The fields that a timeline needs, from any kind of violation."""
 
     rule: str = ""
+    model: str = ""
     time_ns: Integer | None = None
     window: Sequence[Call] = ()
     invariants: Sequence[_Invariant] = ()

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 
-from splitbrain.checkers.models import claims_linearizability
+from splitbrain.checkers.models import name_promise
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
@@ -50,8 +50,9 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
 def _render_checks(directory: Path, row: Row, results: SavedResults | None) -> list[str]:
     if results is None:
         return []
-    is_about_order = claims_linearizability(row.cell.workload or "", read_test(directory).consistency)
-    return check_lines(results.checks, results.reason, is_about_order)
+    level = next((check.isolation.level for check in results.checks.values() if check.isolation), None)
+    promise = name_promise(row.cell.workload or "", read_test(directory).consistency, level)
+    return check_lines(results.checks, results.reason, promise)
 
 
 def _render_faults(row: Row, results: SavedResults | None) -> list[str]:

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
-from splitbrain.checkers.models import claims_linearizability
+from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
 from splitbrain.harness.checks.coverage import error_shares
@@ -135,9 +135,10 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
 
     Further failures and the most frequent client errors, read from the history, are listed too.
     """
+    level = next((check.isolation.level for check in results.checks.values() if check.isolation), None)
     lines = [
         *_render_counts(results),
-        *check_lines(results.checks, results.reason, claims_linearizability(test.workload, test.consistency or None)),
+        *check_lines(results.checks, results.reason, name_promise(test.workload, test.consistency or None, level)),
         *(f"also found     {reason}" for reason in further_failures),
         f"run directory  {run}",
         f"to run again   {results.command}",
@@ -178,14 +179,15 @@ def meaning(
     return next((text for name, text in _FAILURE_MEANING.items() if name in failed_checks), "a custom check failed")
 
 
-def check_lines(checks: Mapping[str, CheckLine], reason: str, is_about_order: bool) -> list[str]:
-    """Return a line for each check. The `reason` of the whole verdict is not repeated.
+def label_check(name: str, promise: str) -> str:
+    """Return the name of a check for people. That of the history is stored as `linearizable`, whatever its promise."""
+    return promise if name == "linearizable" else name
 
-    The check of the history is stored as `linearizable`, but is not called that unless it `is_about_order`.
-    """
-    labels = {} if is_about_order else {"linearizable": "history"}
+
+def check_lines(checks: Mapping[str, CheckLine], reason: str, promise: str) -> list[str]:
+    """Return a line for each check. The `reason` of the whole verdict is not repeated."""
     return [
-        f"{labels.get(name, name):<14} {check.verdict}" + (f": {check.reason}" if check.reason != reason else "")
+        f"{label_check(name, promise):<14} {check.verdict}" + (f": {check.reason}" if check.reason != reason else "")
         for name, check in checks.items()
     ]
 

@@ -9,8 +9,7 @@ from splitbrain.checkers.api import check
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, HistoryError, Operation
 from splitbrain.checkers.isolation import IsolationAnomaly
-from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.properties import is_property_model
+from splitbrain.checkers.models import Model, claims_linearizability
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.svg.image import render_svg
 from splitbrain.checkers.violation import Violation
@@ -38,11 +37,13 @@ def assert_linearizable(
     result = check(history, model, budget=Budget(seconds=seconds))
     if result.verdict is not Verdict.VALID:
         name = model if isinstance(model, str) else model.name
+        is_about_order = claims_linearizability(result.violation.judge.name if result.violation else name)
         if result.anomaly is not None:
             error = AssertionError(f"{result.reason}\n{result.anomaly.table()}")
         elif result.violation is None:
-            error = AssertionError(f"not known to be linearizable as a {name}: {result.reason}")
-        elif is_property_model(result.violation.judge):
+            promise = "linearizable" if is_about_order else "valid"
+            error = AssertionError(f"not known to be {promise} as a {name}: {result.reason}")
+        elif not is_about_order:
             error = AssertionError(f"{result.reason}\n{result.violation.table()}")
         else:
             error = AssertionError(

@@ -18,7 +18,7 @@ from splitbrain.checkers.formats.files import resolve_history_path
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import STATUSES, HistoryError
 from splitbrain.checkers.inference.check import ModelResult
-from splitbrain.checkers.models import claims_linearizability
+from splitbrain.checkers.models import claims_linearizability, name_promise
 from splitbrain.checkers.models.replies.normalize import normalize_history
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
@@ -67,7 +67,7 @@ from splitbrain.harness.report.page.recheck import (
     list_failed_checks,
 )
 from splitbrain.harness.report.page.timelines import build_node_timeline, read_node_timeline
-from splitbrain.harness.report.text import meaning
+from splitbrain.harness.report.text import label_check, meaning
 from splitbrain.harness.run.monitors import StatusSample, read_samples
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
@@ -152,6 +152,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     violation = _find_violation_period(results, periods)
     logs = read_log_excerpts(directory, origin, samples, violation or data.window)
     is_about_order = claims_linearizability(test.workload, test.consistency)
+    promise = name_promise(test.workload or "", test.consistency, isolation)
     content = PageText(
         title=f"{directory.parent.name} {directory.name}: {results.verdict if results else 'incomplete'}",
         verdict=results.verdict if results else "incomplete",
@@ -166,9 +167,9 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
             *_collect_notes(history, data),
         ],
         commands=_suggest_commands(directory, results, test),
-        evidence=_render_evidence(results, example, history, data, violation),
+        evidence=_render_evidence(results, example, history, data, violation, promise),
         timeline=render_timeline(timeline(directory, signature)),
-        tables=_build_tables(results, faults),
+        tables=_build_tables(results, faults, promise),
         logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
         original=shrunk_run.render_original(directory, shrunk) if shrunk else "",
         diagram=shrunk_run.render_stored_diagram(directory),
@@ -363,7 +364,12 @@ def _suggest_commands(directory: Path, results: SavedResults | None, test: Saved
 
 
 def _render_evidence(
-    results: SavedResults | None, example: Example | None, history: History, data: PageData, violation: Period | None
+    results: SavedResults | None,
+    example: Example | None,
+    history: History,
+    data: PageData,
+    violation: Period | None,
+    promise: str,
 ) -> str:
     """Render the sections that explain the verdict: the first check with that verdict, then all other failures.
 
@@ -378,7 +384,7 @@ def _render_evidence(
     drawn = results.checks.get("linearizable") if sections else None
     deciding = next((name for name, check in results.checks.items() if check.verdict is results.verdict), None)
     if deciding is not None and results.verdict is not Verdict.VALID and results.checks[deciding] is not drawn:
-        sections.insert(0, _render_check(deciding, results, history, data, violation))
+        sections.insert(0, _render_check(deciding, results, history, data, violation, promise))
     further = [failure for failure in results.further_failures if failure is not drawn]
     sections += [render_additional_violation(failure.reason, failure.detail) for failure in further]
     if (exits := results.checks.get("exits")) and exits.verdict is Verdict.VALID and exits.detail:
@@ -386,7 +392,9 @@ def _render_evidence(
     return "".join(sections)
 
 
-def _render_check(name: str, results: SavedResults, history: History, data: PageData, violation: Period | None) -> str:
+def _render_check(
+    name: str, results: SavedResults, history: History, data: PageData, violation: Period | None, promise: str
+) -> str:
     """Render the section of a check that is not valid, and that has no counterexample."""
     if name == "recovery":
         failed = [op for op in history.operations[-1000:] if op.status != "ok"][-_MAX_FAILED_OPERATIONS:]
@@ -395,14 +403,15 @@ def _render_check(name: str, results: SavedResults, history: History, data: Page
         return render_liveness_failure(context, failed)
     check = results.checks[name]
     context = describe_period(violation, data.faults, data.nodes) if violation else []
-    return render_failed_check(name, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
+    label = label_check(name, promise)
+    return render_failed_check(label, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
 
 
-def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod]) -> list[Table]:
+def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], promise: str) -> list[Table]:
     """Return the tables of checks, faults and lost files; none for a run without results."""
     if results is None:
         return []
-    checks = [(name, check.verdict, check.reason) for name, check in results.checks.items()]
+    checks = [(label_check(name, promise), check.verdict, check.reason) for name, check in results.checks.items()]
     rows = [
         (_format_seconds(fault.begin_ms), _format_seconds(fault.end_ms), fault.request, fault.target, fault.evidence)
         for fault in faults

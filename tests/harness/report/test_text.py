@@ -64,6 +64,18 @@ def test_a_crash_is_named(splitbrain, tmp_path, monkeypatch):
     assert "n2 exited with status 1" in out
 
 
+def test_a_check_of_isolation_is_called_by_its_level(splitbrain, tmp_path):
+    options = ("--workload", "list-append", "--seed", 1, "--nodes", 3, "--nemesis", "none", "--time-limit", 1)
+    _, out, _ = splitbrain(*SIM, *options)
+    run = tmp_path / "store" / "latest"
+    assert "linearizable" in json.loads((run / "results.json").read_text())["checks"]
+    for text in (out, splitbrain("show", run)[1], (run / "report.txt").read_text()):
+        assert "\nstrict-serializable valid" in text
+        assert "\nlinearizable" not in text
+    splitbrain("report", run)
+    assert ">linearizable<" not in (run / "report.html").read_text()
+
+
 def test_a_long_counterexample_keeps_its_title_and_its_end():
     lines = [str(number) for number in range(30)]
     assert _omit_middle(lines, 30) == lines
