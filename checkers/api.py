@@ -298,6 +298,8 @@ def _state_claim(result: Result, history: History, model: Model) -> Result:
         return result
     if reason := hooks.explain_vacuity(history):
         return replace(result, verdict=Verdict.UNKNOWN, reason=reason, witness=None, keys=())
+    if caveat := hooks.find_caveat(history):
+        return replace(result, reason=f"{result.reason}; {caveat}")
     return _restate_valid(result, hooks.claim) if hooks.claim else result
 
 

@@ -303,6 +303,13 @@ class _Decompressor(io.RawIOBase):
         return HistoryError(f"{self._source}: broken {name}: {reason}; verify with {name} -t, and copy the file again")
 
 
+def find_history_txt(path: Path | str) -> Path | None:
+    """Return the history.txt of the store that this history.edn belongs to, or None."""
+    if Path(path).name not in (f"history.edn{suffix}" for suffix in COMPRESSION_SUFFIXES):
+        return None
+    return next(filter(Path.is_file, (Path(path).with_name(f"history.txt{s}") for s in COMPRESSION_SUFFIXES)), None)
+
+
 def resolve_history_path(path: Path | str) -> Path | str:
     """Return the history file in a directory, or any other path unchanged.
 

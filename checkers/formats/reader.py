@@ -16,8 +16,8 @@ from splitbrain.checkers.formats import json, jsonl
 from splitbrain.checkers.formats.batches import Batch, NumberedEvents, flatten, merge_small, singly
 from splitbrain.checkers.formats.csv import NumberCells
 from splitbrain.checkers.formats.detect import Format, detect_format
-from splitbrain.checkers.formats.files import LineReader, PipeCopy, open_binary, resolve_history_path
-from splitbrain.checkers.formats.jepsen import independent
+from splitbrain.checkers.formats.files import LineReader, PipeCopy, find_history_txt, open_binary, resolve_history_path
+from splitbrain.checkers.formats.jepsen import independent, kafka
 from splitbrain.checkers.formats.jepsen.independent import Keyed
 from splitbrain.checkers.formats.jepsen.values import add_invocations, choose_unpacker, completes_transaction
 from splitbrain.checkers.formats.mapping import ambiguity
@@ -33,6 +33,7 @@ from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 from splitbrain.checkers.history.sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
 from splitbrain.checkers.history.timestamps import add_time_zone
@@ -53,7 +54,7 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     - `fields` is a note on the fields that were renamed or ignored.
     - `ambiguity_if_invalid`, if set, is the error to report instead of an invalid verdict, which would depend on a
       guess.
-    - `token_ambiguity`, if set, is the error to report instead of a valid verdict on a fenced lock.
+    - `condition_ambiguity` is the same for a valid verdict, and `token_ambiguity` for one on a fenced lock.
     - If line order and timestamps disagree and either may be right, `disorder` says how, and `order_by_time` returns
       the order of the timestamps.
     - `final_events` has the line and the process of each event that Maelstrom marked with `:final? true`.
@@ -85,6 +86,11 @@ class LoadedHistory(msgspec.Struct, frozen=True):
     unterminated_cas_line: int = 0
     conventions: Conventions = DEFAULT_CONVENTIONS
     reload: "Callable[[Conventions, Meter | None], LoadedHistory] | None" = None
+    condition_ambiguity: str = ""
+
+    def find_ambiguity_if_valid(self, model: str) -> str:
+        """Return the error to report instead of a valid verdict by that model, or ""."""
+        return (self.token_ambiguity if model == "fenced-lock" else "") or self.condition_ambiguity
 
 
 def read(
@@ -127,10 +133,11 @@ def _load(
         if conventions.failed_cas == "auto":
             conventions = replace(conventions, failed_cas=FAILED_CAS_BY_FORMAT[form])
         batches = _parse(form, consumed, file, fields, numbers, conventions.truncated_tail, limits)
-        keyed = _add_batches(recording, batches, form, conventions, fields)
+        keyed = _add_batches(recording, batches, form, conventions, fields, meter)
     if numbers.exist and conventions.numbers == "auto" and {"append", "get"} <= recording.names.keys():
         return reload(replace(conventions, numbers="text"), meter)
     recording.replies_have_keys = fields.calls.has_late_keys
+    recording.has_sequential_processes = not fields.has_porcupine_operations
     fields.require_complete(len(recording))
     if conventions.strict:
         ambiguity.require_all_explained(fields)
@@ -143,6 +150,7 @@ def _load(
         loaded,
         fields=ambiguity.describe_mapping(fields),
         ambiguity_if_invalid=ambiguity.find_ambiguity(fields) or truncation,
+        condition_ambiguity=ambiguity.find_ignored_condition(fields, loaded.history),
         token_ambiguity=ambiguity.find_token_ambiguity(fields, loaded.history),
         final_events=frozenset(fields.final_events),
         ignored=tuple(fields.ignored),
@@ -172,7 +180,12 @@ def _describe_dropped_line(fields: FieldMapper, history: History, order: Order) 
 
 
 def _add_batches(
-    recording: Recording, batches: Iterator[Batch], form: Format, conventions: Conventions, fields: FieldMapper
+    recording: Recording,
+    batches: Iterator[Batch],
+    form: Format,
+    conventions: Conventions,
+    fields: FieldMapper,
+    meter: Meter | None,
 ) -> bool:
     """Translate and record the events. Return whether their values were [key value] pairs.
 
@@ -188,6 +201,13 @@ def _add_batches(
     peeked: list[Batch] = []
     sample, _ = independent.peek_sample(flatten(_tee_batches(batches, peeked)))
     batches = chain(peeked, batches)
+    is_kafka = any(has_log_steps(event.value) for _, event in sample)
+    if is_kafka and form in TEXT_FORMATS:
+        batches = map(kafka.mark_unknown_seeks, batches)
+    elif is_kafka and (text := find_history_txt(source)):
+        batches = kafka.restore_polls(
+            batches, _read_history_txt(text, recording.table.limits, meter), source, text.name
+        )
     if keyed == "yes" or (
         keyed == "auto" and (choose_unpacker(sample, source) or independent.is_keyed(sample, source))
     ):
@@ -209,6 +229,12 @@ def _add_batches(
         events = [add_time_zone(event, conventions.time_zone) for event in batch] if conventions.time_zone else batch
         recording.add(lines, events if is_native(conventions) else apply_conventions(events, conventions))
     return is_split
+
+
+def _read_history_txt(path: Path, limits: FileLimits, meter: Meter | None) -> NumberedEvents:
+    with open_binary(path, limits=limits, meter=meter) as file:
+        fields, numbers = FieldMapper(str(path)), NumberCells(as_text=False)
+        yield from flatten(_parse("history-txt", [], file, fields, numbers, "error", limits))
 
 
 def _supply_invocations(recording: Recording, batches: Iterator[Batch]) -> Iterator[Batch]:

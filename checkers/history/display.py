@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec import UNSET
 
+from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.values import FrozenList
 
 MAX_STRING_LENGTH = 60
@@ -94,12 +95,17 @@ def format_outcome(operation: Any) -> str:  # noqa: ANN401 - an Operation, whose
     A reported version, and the value that a failed operation saw, are included.
     """
     if operation.status == "info":
-        return " -> ?"
+        return " -> ?" + _format_reported(operation.value, operation.reported)
     version = "" if operation.version is None else f" @{operation.version}"
     if operation.status == "fail":
         saw = "" if operation.actual is UNSET else f", saw {format_value(operation.actual)}"
-        return f" -> {operation.error or 'failed'}{saw}{version}"
+        return f" -> {operation.error or 'failed'}{saw}{version}{_format_reported(operation.value, operation.result)}"
     return f" -> {format_value(operation.result) if has_result(operation) else 'ok'}{version}"
+
+
+def _format_reported(steps: object, replies: object) -> str:
+    """Return the replies that a transaction on logs got although it did not succeed, or ""."""
+    return f", after {format_value(replies)}" if has_log_steps(replies) and replies != steps else ""
 
 
 def has_result(operation: Any) -> bool:  # noqa: ANN401 - as above

@@ -32,6 +32,7 @@ from splitbrain.checkers.history.columnar.events import Pairs, Recording
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.columnar.values import nesting_depth
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
+from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import (
     NEVER,
     STATUSES,
@@ -234,6 +235,7 @@ def validate_operation(op: Operation, source: str, number: int) -> Operation:
     except NotAValueError as error:
         raise HistoryError(f"{source}: operation {number} ({op}): {name} {value!r} {error}") from None
     if op.status == "info" or op.return_time is None:  # the client received no result
+        changes["reported"] = changes["result"] if has_log_steps(op.result) else op.reported
         changes |= {"status": "info", "return_time": None, "result": None, "version": None, "actual": UNSET}
     return msgspec.structs.replace(op, call_index=number, **changes)
 

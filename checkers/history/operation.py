@@ -90,6 +90,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
       their line numbers.
     - `recorded_as` is the operation's original name, if the operation was translated for the model. For example, a
       `delete` is checked as a write of null.
+    - `reported` holds the steps with which an "info" transaction on logs ended, some of which may have got their
+      replies before it timed out.
     - `call_inferred` is true if the history file recorded only completions, so that splitbrain had to infer the calls.
       `call_rank` and `return_rank` then order the operations of each process, but do not give the real-time order
       between processes.
@@ -115,6 +117,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
     return_line: int = 0
     recorded_as: str = ""
     call_inferred: bool = False
+    reported: Any = None
 
     @property
     def returned(self) -> bool:

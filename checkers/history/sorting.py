@@ -199,17 +199,29 @@ def _sort_events(recording: Recording, pairs: Pairs, keys: list[tuple[int, int, 
 
 
 def _find_ties(recording: Recording, pairs: Pairs) -> dict[int, dict[int, list[int]]]:
-    """Return, by time and process, the events of a process that returns and calls again at that time."""
+    """Return, by time and process, the events of a process that returns and calls again at that time.
+
+    A process whose operations overlap stands for several clients, so it has no order.
+    """
+    if not recording.has_sequential_processes:
+        return {}
     time, process, end_of = recording.time, recording.process, dict(_completed_pairs(recording, pairs))
     ends = dict(zip(pairs.calls, pairs.ends, strict=True))
     calls = sorted(ends, key=lambda call: (time[call], max(time[call], time[max(call, ends[call])])))
     ties: dict[int, dict[int, list[int]]] = defaultdict(dict)
     previous: dict[int, int] = {}
+    tied: list[int] = []
+    shared: set[int] = set()
     for call in interruptible(calls):
-        if previous.get(process[call]) == time[call]:
-            ties[time[call]][process[call]] = []
+        if (end := previous.get(process[call])) == time[call]:
+            tied.append(call)
+        elif end is not None and end > time[call]:
+            shared.add(process[call])
         if call in end_of:
             previous[process[call]] = time[end_of[call]]
+    for call in tied:
+        if process[call] not in shared:
+            ties[time[call]][process[call]] = []
     for call in interruptible(calls) if ties else ():
         for number in (call, end_of[call]) if call in end_of else (call,):
             if process[call] in ties.get(time[number], ()):

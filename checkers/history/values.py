@@ -157,6 +157,11 @@ def freeze(value: object) -> object:
     return value
 
 
+def as_integer(value: object) -> object:
+    """Return a float such as JSON's 3.0 as an integer, unless it may have been rounded. EDN's floats stay apart."""
+    return int(value) if type(value) is float and value.is_integer() and abs(value) <= 1 << 53 else value
+
+
 def freeze_plain_lists(items: list[object], depth: int) -> tuple[object, ...] | None:
     """Freeze lists of plain values and words that are at most `depth` deep, or return None for any other list.
 

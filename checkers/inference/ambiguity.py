@@ -43,6 +43,7 @@ COLLAPSED_TIMES = (
     "the times order nothing, since all operations overlap; export them with all their digits and in one unit, or use "
     "--field start=NAME --field end=NAME for other fields"
 )
+NONE_COMPLETED = "no operation completed"
 NO_UPDATE_WARNING = "no update succeeded, so this history says little about the system"
 
 
@@ -73,11 +74,10 @@ def _run(check: ModelCheck) -> ModelResult:
     try:
         return check.run()
     except ModelError as error:
-        if isinstance(error, SeveralModelsError) and not any(op.status == "ok" for op in history.columns.examples):
-            reason = "no operation completed"
-            return ModelResult(
-                "", Result(verdict=Verdict.UNKNOWN, reason=reason, engine="none", operations=len(history)), ()
-            )
+        fits_several = isinstance(error, SeveralModelsError) or (check.is_guessed and not history)
+        if fits_several and not any(op.status == "ok" for op in history.columns.examples):
+            result = Result(verdict=Verdict.UNKNOWN, reason=NONE_COMPLETED, engine="none", operations=len(history))
+            return ModelResult("", result, ())
         if hint := _suggest_empty_marker(check):
             raise ModelError(f"{error}; {hint}") from error
         raise

@@ -101,8 +101,8 @@ class ModelCheck(Struct, frozen=True):
             raise ModelError(outcome.result.question)
         if outcome.result.anomaly is not None and self.loaded.ambiguity_if_invalid:
             raise ModelError(self.loaded.ambiguity_if_invalid)
-        if outcome.result.verdict is Verdict.VALID and name == "fenced-lock" and self.loaded.token_ambiguity:
-            raise ModelError(self.loaded.token_ambiguity)
+        if outcome.result.verdict is Verdict.VALID and (ambiguity := self.loaded.find_ambiguity_if_valid(name)):
+            raise ModelError(ambiguity)
         if outcome.result.violation is None:
             is_ignored = outcome.name not in VERSIONED_MODELS and any(
                 op.version is not None for op in history.columns.examples

@@ -19,6 +19,7 @@ class AnomalyName(StrEnum):
     WRONG_TOTAL = "wrong total"
     CONFLICTING_OFFSETS = "conflicting offsets"
     SKIPPED_RECORD = "skipped record"
+    G1C = "G1c"
 
 
 LABELS = {

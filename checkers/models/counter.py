@@ -2,7 +2,6 @@
 
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from functools import partial
 from heapq import heappop, heappush
 from itertools import accumulate
 from typing import ClassVar
@@ -10,19 +9,21 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.operation import NEVER, Operation
-from splitbrain.checkers.history.values import PLAIN
+from splitbrain.checkers.history.values import PLAIN, as_integer
 from splitbrain.checkers.models.hints import FindAnomaly
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
 from splitbrain.checkers.models.properties import FINAL_READ
-from splitbrain.checkers.models.replies.normalize import normalize_replies
+from splitbrain.checkers.models.replies.normalize import normalize_replies, replace_operations
 from splitbrain.checkers.models.schema import NULL, NUMBER, Schema
 
 
 def counter(initial: object = None) -> Model:
     """Return a counter: `add` an integer, optionally reporting the new total, and `read` the total."""
-    start = 0 if initial is None else freeze_initial("counter", initial)
+    start = 0 if initial is None else as_integer(freeze_initial("counter", initial))
     if type(start) is not int:
         raise ModelError(f"model counter: the initial value must be an integer, not {start!r}")
     return Model(
@@ -55,6 +56,19 @@ def _counter_step(total: State, operation: Operation) -> State | Illegal:
     return after if not reported or operation.result == after else ILLEGAL
 
 
+def _normalize_counter(history: History, model: Model) -> History:
+    """Return the history with the shared conventions applied, and with amounts and totals such as 3.0 as integers."""
+    operations = history.operations
+    if isinstance(operations, RecordedOperations):
+        has_floats = float in map(type, operations.recording.table.interned)
+    else:
+        has_floats = any(type(op.value) is float or type(op.result) is float for op in history)
+    if has_floats:
+        converted = [replace(op, value=as_integer(op.value), result=as_integer(op.result)) for op in history]
+        history = replace_operations(history, converted)
+    return normalize_replies(history, model, synonyms={FINAL_READ: "read"}, acknowledged="add")
+
+
 class _CounterSchema(Schema):
     result_types: ClassVar = {"read": (NUMBER,), "add": (NUMBER, NULL)}
 
@@ -67,7 +81,7 @@ class _CounterSchema(Schema):
 
 Hooks(
     eventual="eventual-counter",
-    normalize=partial(normalize_replies, synonyms={FINAL_READ: "read"}, acknowledged="add"),
+    normalize=_normalize_counter,
     schema=_CounterSchema(),
 ).attach_to(_counter_step)
 

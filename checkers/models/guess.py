@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import READ_OPERATIONS
+from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import Boolean, Map
+from splitbrain.checkers.history.values import Boolean, Map, as_integer
 from splitbrain.checkers.models.lock import parse_token
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
@@ -63,7 +64,7 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     if synonyms := _choose_synonyms(names):
         renamed = [replace(op, f=synonyms.get(op.f, op.f)) for op in operations]
         return guess(renamed, counted=counted)
-    if names & {"send", "poll"} and names <= LOG_OPERATIONS:
+    if names <= LOG_OPERATIONS and any(op.f in ("send", "poll") or has_log_steps(op.value) for op in examples):
         return LOG
     known = [
         (model, fits)
@@ -214,7 +215,7 @@ def _fits_set(ops: Operations) -> bool:
 
 def _fits_counter(ops: Operations) -> bool:
     """Return whether only integers are added, and reads return either only numbers or only null."""
-    added = all(type(value) is int for value in _arguments(ops, "add"))
+    added = all(type(value) is int or type(as_integer(value)) is int for value in _arguments(ops, "add"))
     read = _read_results(ops)
     # An `add` that returns a boolean suggests a set, unless the reads show otherwise.
     allowed = (int, float, Boolean) if any(map(_is_number, read)) else (int, float)

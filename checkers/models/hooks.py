@@ -47,6 +47,9 @@ class Hooks:
     claim: str = ""
     """What a valid verdict proves, if that is less than linearizability."""
 
+    find_caveat: Callable[[History], str] = lambda _: ""
+    """Says which part of the model a valid history did not put to the test. Returns "" if there is none."""
+
     has_pairs: Callable[[Model], bool] = lambda _: False
     """Whether a counterexample may lose its early pairs of an operation and the one that undoes it."""
 

@@ -9,14 +9,17 @@ operation names an owner, `replies.owners` makes each process one.
 expired may still believe that it holds the lock. That is not a bug in the lock, since the protected resource rejects
 older tokens (Kleppmann, "How to do distributed locking", 2016). So another owner may acquire the lock at any time, but:
 
-- each token is greater than all earlier tokens;
-- a `release` succeeds only for the owner who acquired the lock last, and only once.
+- each token is greater than all earlier tokens, except that the holder may acquire the lock again and keep its token;
+- a `release` succeeds only for the owner who acquired the lock last, and only once for each acquisition of its token.
+
+Its owners are inferred like those of `reentrant-lock`.
 
 In all of them, an indeterminate `acquire` may hold the lock from its call onwards.
 """
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import ClassVar
 
@@ -27,7 +30,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.history.values import TRUE
+from splitbrain.checkers.history.values import TRUE, as_integer
 from splitbrain.checkers.models.hints import RemovalIndex
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Anomaly, Illegal, Model, ModelError, State, freeze_initial
@@ -37,8 +40,6 @@ from splitbrain.checkers.models.schema import NULL, NUMBER, STRING, Schema
 
 OPERATIONS = frozenset({"acquire", "release"})
 TOKEN_FIELD, TOKEN_LIKE_FIELD = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
-ANONYMOUS_OWNER = "anybody"
-"""The owner of a fenced lock whose operations do not name one."""
 
 
 def lock(initial: object = None) -> Model:
@@ -129,9 +130,10 @@ def _can_follow(first: Operation, second: Operation, releases: dict[State, Remov
 def fenced_lock(initial: object = None) -> Model:
     """Return a lock with leases, whose `acquire` returns a fencing token that is greater than all earlier ones.
 
-    The first token must be greater than `initial`, if that is given.
+    The holder may acquire the lock again and keep its token. The first token must be greater than `initial`, if that is
+    given.
     """
-    start = (None, freeze_initial("fenced-lock", initial))
+    start = (None, freeze_initial("fenced-lock", initial), 0)
     return Model(
         "fenced-lock",
         start,
@@ -143,18 +145,20 @@ def fenced_lock(initial: object = None) -> Model:
 
 
 def _fenced_step(state: State, operation: Operation) -> State | Illegal:
-    """Step a state of (holder, newest token).
+    """Step a state of (holder, newest token, acquisitions with that token that the holder has not yet released).
 
-    ILLEGAL for a release by a non-holder, or a token that does not increase.
+    ILLEGAL for a release by a non-holder, or a token that neither increases nor is that of the holder.
     """
     assert isinstance(state, tuple)
-    (holder, newest), owner = state, ANONYMOUS_OWNER if operation.value is None else operation.value
+    (holder, newest, count), owner = state, owner_of(operation)
     if operation.f == "release":
-        return (None, newest) if holder == owner else ILLEGAL
+        return ILLEGAL if holder != owner else (owner, newest, count - 1) if count > 1 else (None, newest, 0)
     token = reported_token(operation)
-    if token is None:
-        return owner, newest
-    return (owner, token) if newest is None or token > newest else ILLEGAL
+    if token is None:  # an indeterminate one that was nested can as well follow the release of the others
+        return owner, newest, 0
+    if count and (holder, newest) == (owner, token):
+        return owner, token, count + 1
+    return (owner, token, 1) if newest is None or token > newest else ILLEGAL
 
 
 def reported_token(operation: Operation) -> int | None:
@@ -186,7 +190,7 @@ def parse_token(reply: object) -> int | None:
     if isinstance(reply, tuple):
         tokens = [token for token in map(parse_token, reply) if token is not None]
         return tokens[0] if len(tokens) == 1 else None
-    return reply if type(reply) is int else None
+    return token if type(token := as_integer(reply)) is int else None
 
 
 def _needs_token_parsing(op: Operation) -> bool:
@@ -210,8 +214,14 @@ def _normalize_token(op: Operation, history: History) -> Operation:
     return replace(op, result=token, echoed=False)
 
 
+def _describe_missing_tokens(history: History) -> str:
+    acquired = (op for op in iter_outlines(history.operations) if op.f == "acquire" and op.status == "ok")
+    count = sum(reported_token(op) is None for op in acquired)
+    return f"{count} of the acquisitions returned no fencing token, so nothing restricts them" if count else ""
+
+
 def _find_stale_token(operations: Sequence[Operation]) -> Anomaly | None:
-    """Find two acquisitions whose tokens are equal, or decrease in real-time order."""
+    """Find two acquisitions whose tokens decrease in real-time order, or are equal but have different owners."""
     newest: Operation | None = None
     by_token: dict[int | None, Operation] = {}
     acquired = [op for op in interruptible(_successful_acquires(operations)) if reported_token(op) is not None]
@@ -221,8 +231,9 @@ def _find_stale_token(operations: Sequence[Operation]) -> Anomaly | None:
             returned = waiting.pop()
             newest = returned if newest is None or _is_newer(returned, newest) else newest
         other = by_token.setdefault(reported_token(op), op)
-        other = newest if newest is not None and not _is_newer(op, newest) else other
-        if other is not op:
+        if newest is not None and _is_newer(newest, op):
+            other = newest
+        if other.result != op.result or other.value != op.value:
             first, last = _successful_acquires([other, op])
             sentence = f", which is not greater than the {first.result} of process {first.process}"
             return Anomaly(_sort_by_call(first, last), last, sentence)
@@ -273,4 +284,9 @@ Hooks(
     has_slow_rules=True,
 ).attach_to(_lock_step)
 Hooks(prepare=infer_owners, schema=_LockSchema()).attach_to(_reentrant_step)
-Hooks(prepare=refuse_request_ids, normalize=_normalize_tokens, schema=_LockSchema()).attach_to(_fenced_step)
+Hooks(
+    prepare=partial(infer_owners, has_tokens=True),
+    normalize=_normalize_tokens,
+    find_caveat=_describe_missing_tokens,
+    schema=_LockSchema(),
+).attach_to(_fenced_step)

@@ -26,11 +26,13 @@ class _Checker(NamedTuple):
 
 _CHECKERS = {
     "total-queue": _Checker(
-        total_queue.find_violations, "every acknowledged value was delivered at least once, and none was unexpected"
+        total_queue.find_violations,
+        "every acknowledged value was delivered, and no value that no process tried to enqueue; order was not checked",
     ),
     "log": _Checker(
         log.find_violations,
-        "every acknowledged record was polled, none was duplicated, skipped or reordered, and no offsets conflict",
+        "every acknowledged record was polled, no offsets conflict, and no process saw a record duplicated, skipped or "
+        "out of order; the order of appends by different processes was not checked",
     ),
     "eventual-set": _Checker(
         eventual.find_set_violations,

@@ -5,6 +5,7 @@ history without that name, a read is final if it is the last operation of its pr
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from math import gcd
 from typing import NamedTuple
 
@@ -15,7 +16,7 @@ from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.hints import as_elements
 from splitbrain.checkers.models.properties import FINAL_READ
-from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
+from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided, require_written_type
 
 MAX_SUM_BITS = 1 << 24
 MAX_DISTINCT_SUMS = 1 << 18
@@ -23,7 +24,7 @@ UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end
 
 
 class _Object(NamedTuple):
-    """The operations on one key. `reads` are the successful ones."""
+    """The operations on one key. `reads` are the successful ones. `history` has all keys."""
 
     history: History
     model: Model
@@ -65,7 +66,7 @@ def _find_violations(
             yield Undecided(key, "there is no final read after the last update, so a loss would go undetected")
             continue
         checked += len(final)
-        findings = zip(final, map(make_check(_Object(part, model, adds, reads)), final), strict=True)
+        findings = zip(final, map(make_check(_Object(history, model, adds, reads)), final), strict=True)
         read, finding = next(((read, finding) for read, finding in findings if finding), (None, None))
         # Unless every process ends with a read, a process may just have stopped before the replicas converged.
         if read is not None and read is not final[0] and not marked and len(late) < len(last):
@@ -99,11 +100,15 @@ def _make_set_check(subject: _Object) -> _CheckRead:
             raise ModelError(f"{history.where(read)}: read returned {format_value(read.result)}; expected a list")
         elements, subject = as_elements(read.result), f"the final read of process {read.process}"
         check_deadline(len(elements))
+        if unexpected := sorted(elements - attempted, key=repr):
+            written = chain(initial, (op.value for op in history if op.f == "add"))
+            results = (op.result for op in history if op.f == "read" and op.status == "ok")
+            require_written_type(history, read, unexpected[0], written, chain.from_iterable(map(as_elements, results)))
         lost = {value: op for value, op in known.items() if value not in elements and op.return_rank < read.call_rank}
         if missing := [*lost, *sorted(initial - elements - lost.keys(), key=repr)]:
             sentence = f"{subject} lacks {format_values(missing)}: a lost element"
             return Contradiction(read.key, AnomalyName.LOST_ELEMENT, sentence, read, [*lost.values()][:1])
-        if unexpected := sorted(elements - attempted, key=repr):
+        if unexpected:
             sentence = f"{subject} has {format_values(unexpected)}, which no process tried to add"
             return Contradiction(read.key, AnomalyName.UNEXPECTED_VALUE, sentence, read)
         return None

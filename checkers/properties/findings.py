@@ -1,10 +1,14 @@
 """What the checker of a property can find on one key."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.history import Key, Operation
+from splitbrain.checkers.history import History, Key, Operation
+from splitbrain.checkers.history.display import format_value
+from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
+from splitbrain.checkers.models.replies.types import ADVICE
+from splitbrain.checkers.models.schema import type_of
 
 
 class Contradiction(NamedTuple):
@@ -31,3 +35,16 @@ class Caveat(NamedTuple):
 
 
 Finding = Contradiction | Undecided
+
+
+def require_written_type(
+    history: History, op: Operation, value: object, written: Iterable[object], returned: Iterable[object]
+) -> None:
+    """Raise ModelError for an unexpected value if no returned value has the type of a written one.
+
+    As in `models.replies.types`, the client is then more likely at fault than the system.
+    """
+    examples = {type_of(other): other for other in written}
+    if examples and examples.keys().isdisjoint(map(type_of, returned)):
+        problem = f"unlike all written values, such as {format_value(next(iter(examples.values())))}"
+        raise ModelError(f"{history.where(op)}: {format_value(value)} is {type_of(value)}, {problem}; {ADVICE}")

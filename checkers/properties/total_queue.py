@@ -13,17 +13,17 @@ from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.replies.drains import DRAIN, list_dequeued_values
-from splitbrain.checkers.properties.findings import Contradiction, Finding, Undecided
+from splitbrain.checkers.properties.findings import Contradiction, Finding, Undecided, require_written_type
 
 
 def find_violations(history: History, model: Model) -> Iterator[Finding]:
     """Yield a finding for each queue that is not known to have delivered exactly the values that it was given."""
     for part in history.by_key() if history else ():
-        if finding := _check_queue(part):
+        if finding := _check_queue(part, history):
             yield finding
 
 
-def _check_queue(history: History) -> Finding | None:
+def _check_queue(history: History, whole: History) -> Finding | None:
     key, operations = history.columns.keys[0], list(history)
     enqueues = [op for op in operations if op.f == "enqueue"]
     removals = [op for op in operations if op.f != "enqueue"]
@@ -33,6 +33,7 @@ def _check_queue(history: History) -> Finding | None:
     for op in interruptible(removals):
         for value in list_dequeued_values(op, history):
             if value not in attempted:
+                _refuse_other_encoding(whole, op, value, attempted)
                 sentence = f"process {op.process} dequeued {format_value(value)}, which no process tried to enqueue"
                 return Contradiction(key, AnomalyName.UNEXPECTED_VALUE, sentence, op)
             deliveries[value] += 1
@@ -43,6 +44,16 @@ def _check_queue(history: History) -> Finding | None:
         if deliveries[op.value] < 0:
             undelivered.append(op)
     return _judge_undelivered(key, undelivered, removals) if undelivered else None
+
+
+def _refuse_other_encoding(history: History, op: Operation, value: object, attempted: set[object]) -> None:
+    """Raise ModelError if the unexpected value may be a batch of values, or a value that the client did not convert."""
+    if isinstance(value, tuple | frozenset) and attempted.issuperset(value):
+        problem = f"{op.f} returned {format_value(value)}, which may be a batch, but was not enqueued"
+        raise ModelError(f"{history.where(op)}: {problem}; record one dequeue for each value, and null for none")
+    written = (other.value for other in history if other.f == "enqueue")
+    returned = (value for other in history if other.f != "enqueue" for value in list_dequeued_values(other, history))
+    require_written_type(history, op, value, written, returned)
 
 
 def _judge_undelivered(key: Key, undelivered: Sequence[Operation], removals: Sequence[Operation]) -> Finding:

@@ -181,6 +181,7 @@ make_counter = has_final_reads(
 # -- log
 
 OFFSETS = range(6)
+SEEK = "seek-to-beginning?"
 
 
 def make_log(random: Random) -> list[Operation]:
@@ -216,7 +217,7 @@ def define_log(operations: Sequence[Operation]) -> str:
             if any(precedes(poll, op) for _, op in visible):
                 return False
         return all(
-            low < high and not (early in done and early.process == late.process and precedes(late, early))
+            low < high and not (early.process == late.process and precedes(late, early))
             for (low, early), (high, late) in combinations(log, 2)
         )
 
@@ -238,7 +239,8 @@ def make_kafka(random: Random) -> list[Operation]:
         if op.f == "poll" and random.random() < 0.5:
             keys, status = random.choice([("k",), ("k", "other"), ("other",)]), draw_status(random)
             times = {"call_time": op.call_time - 2e-9, "return_time": None if status == "info" else op.call_time - 1e-9}
-            operations.append(Operation(process=op.process, f="assign", value=keys, status=status, **times))
+            value = {"keys": keys, SEEK: random.choice([True, False, False, None])}
+            operations.append(Operation(process=op.process, f="assign", value=value, status=status, **times))
         operations.append(op)
     return operations
 
@@ -248,7 +250,7 @@ def as_kafka(operations: Sequence[Operation]) -> list[Operation]:
     return [
         replace(op, f="send", value=[["send", "k", op.value]], result=[["send", "k", [op.result, op.value]]])
         if op.f == "append"
-        else replace(op, value=[["poll"]], result=[["poll", {"k": op.result}]])
+        else replace(op, value=[["poll"]], result=[["poll", {"k": op.result}]] if op.status == "ok" else None)
         if op.f == "poll"
         else op
         for op in operations
@@ -256,14 +258,15 @@ def as_kafka(operations: Sequence[Operation]) -> list[Operation]:
 
 
 def define_kafka(operations: Sequence[Operation]) -> str:
-    """Each `assign` may have rewound its consumer to the beginning. The history is invalid if no choice explains it."""
-    verdicts = {define_consumers(operations, rewinds) for rewinds in subsets(select(operations, "assign", "ok"))}
+    """An `assign` with an unknown flag may have rewound its consumer. Invalid means that no choice explains it."""
+    unknown = [op for op in select(operations, "assign", "ok") if op.value[SEEK] is None]
+    verdicts = {define_consumers(operations, rewinds) for rewinds in subsets(unknown)}
     return next(verdict for verdict in (VALID, UNKNOWN, INVALID) if verdict in verdicts)
 
 
 def define_consumers(operations: Sequence[Operation], rewinds: Sequence[Operation]) -> str:
     """A poll continues that of its process. A first one begins anywhere, but not beyond a record that nobody polled."""
-    positions, rewritten, firsts = {}, [], []
+    positions, rewritten, firsts, elsewhere, unanswered = {}, [], [], set(), []
     for op in operations:
         if op.f == "poll" and op.status == "ok" and op.result:
             firsts += [op] * (op.process not in positions)
@@ -271,17 +274,79 @@ def define_consumers(operations: Sequence[Operation], rewinds: Sequence[Operatio
             positions[op.process] = op.result[-1][0] + 1
         else:
             rewritten.append(op)
-        is_unassigned = op.f == "assign" and (op.status == "info" or (op.status == "ok" and "k" not in op.value))
-        if is_unassigned or (op.f == "poll" and op.status != "ok"):
+        if op.f == "poll" and op.status != "ok":
             positions.pop(op.process, None)
-        elif op in rewinds and op.process in positions:
-            positions[op.process] = 0
+            unanswered += [op] * (op.process not in elsewhere)
+        elif op.f == "assign" and op.status != "fail":
+            elsewhere.discard(op.process)
+            if op.status == "info" or "k" not in op.value["keys"]:
+                positions.pop(op.process, None)
+                elsewhere.update([op.process] * (op.status == "ok"))
+            elif op.value[SEEK] or (op in rewinds and op.process in positions):
+                positions[op.process] = 0
     polled = {value for poll in select(operations, "poll", "ok") for _, value in poll.result}
     for poll, append in product(firsts, select(operations, "append", "ok")):
-        is_excused = any(not precedes(poll, other) for other in select(operations, "poll", "info", "fail"))
+        is_excused = any(not precedes(poll, other) for other in unanswered)
         if append.value not in polled and append.result < poll.result[0][0] and not is_excused:
             return INVALID
     return define_log(rewritten)
+
+
+def make_transactions(random: Random) -> list[Operation]:
+    """Concurrent transactions that send records, and then poll both logs from the beginning, mostly seeing a prefix."""
+    sent, ends, rows = {"x": [], "y": []}, Counter[str](), []
+    for process in range(random.randint(2, 4)):
+        status, sends = random.choice(["ok", "ok", "ok", "info", "info", "fail"]), []
+        is_committed = random.random() < {"ok": 0.97, "info": 0.6, "fail": 0.1}[status]
+        for number, key in enumerate(random.choices("xy", k=random.randint(0, 2))):
+            ends[key] = max(0, ends[key] + random.choice([1] * 14 + [2, 0, -1]))
+            sends.append(("send", key, (ends[key], 10 * process + number)))
+            sent[key] += [(sends[-1][2], process)] * (is_committed and random.random() < 0.95)
+        rows.append((process, status, sends))
+    operations = []
+    for process, status, sends in rows:
+        is_dirty = random.random() < 0.3
+        seen = {
+            key: sorted(record for record, sender in records if sender < process or (is_dirty and sender != process))
+            for key, records in sent.items()
+        }
+        seek = {"keys": ("x", "y"), SEEK: True}
+        steps = [*(("send", key, value) for _, key, (_, value) in sends), ("poll",)]
+        operations += [
+            Operation(process=process, f="assign", value=seek, call_time=0, return_time=1),
+            Operation(
+                process=process, f="txn", value=steps, result=[*sends, ("poll", seen)], status=status,
+                call_time=2, return_time=3,
+            ),
+        ]  # fmt: skip
+    return operations
+
+
+def define_transactions(operations: Sequence[Operation]) -> str:
+    """Some transactions commit in some order, and each poll returned a prefix of each log, all committed by then."""
+    transactions = [op for op in operations if op.f == "txn"]
+    done = select(transactions, "txn", "ok")
+
+    def list_records(ops: Iterable[Operation], key: str) -> list[tuple[int, int]]:
+        return [step[2] for op in ops for step in op.result[:-1] if step[1] == key]
+
+    def explains(order: Sequence[Operation], key: str) -> bool:
+        log = sorted(list_records(order, key))
+        if len(dict(log)) < len(log) or any(list_records([op], key) != sorted(list_records([op], key)) for op in order):
+            return False
+        for op in transactions:
+            seen, earlier = op.result[-1][1][key], order[: order.index(op)] if op in order else order
+            if seen != log[: len(seen)] or not set(seen) <= set(list_records(earlier, key)):
+                return False
+        return True
+
+    orders = (order for some in subsets(select(transactions, "txn", "info")) for order in permutations([*done, *some]))
+    if not any(explains(order, "x") and explains(order, "y") for order in orders):
+        return INVALID
+    acknowledged = {(key, record) for key in "xy" for record in list_records(done, key)}
+    polled = {(key, record) for op in done for key, seen in op.result[-1][1].items() for record in seen}
+    has_records = acknowledged or any(any(op.result[-1][1].values()) for op in transactions)
+    return VALID if has_records and acknowledged <= polled else UNKNOWN
 
 
 CASES = {
@@ -291,6 +356,7 @@ CASES = {
     "eventual counter": (make_counter, define_counter, lambda ops: check(ops, "counter", consistency="eventual")),
     "log": (make_log, define_log, lambda ops: check(ops, "log")),
     "kafka": (make_kafka, define_kafka, lambda ops: check(as_kafka(ops), "log")),
+    "kafka transactions": (make_transactions, define_transactions, lambda ops: check(ops, "log")),
 }
 
 

@@ -69,10 +69,14 @@ def _lock(state, f, owner):
 
 def _fenced_lock(state, f, owner):
     """Any holder's lease may have expired. A client that got no reply may hold the lock without having used a token."""
-    holder, token = state
+    holder, token, unreleased = state
     if f == "acquire":
-        return [*((one, (owner, one)) for one in range(token + 1, 12)), (None, (owner, token)), (REFUSED, state)]
-    return [(None, (None, token))] if holder == owner else [(REFUSED, state)]
+        kept = [(token, (owner, token, unreleased + 1))] if holder == owner and unreleased else []
+        new = [(one, (owner, one, 1)) for one in range(token + 1, 12)]
+        return [*kept, *new, (None, (owner, token, 0)), (REFUSED, state)]
+    if holder != owner:
+        return [(REFUSED, state)]
+    return [(None, (owner, token, unreleased - 1) if unreleased > 1 else (None, token, 0))]
 
 
 def _bank(state, f, value):
@@ -118,7 +122,7 @@ SERVICES = {
     ),
     "unique-ids": Service(frozenset(), lambda *_: ("generate", None), _ids, lambda random, *_: random.randint(0, 11)),
     "lock": Service(None, _owned, _lock, lambda *_: None),
-    "fenced-lock": Service((None, 0), _owned, _fenced_lock, lambda random, *_: random.randint(1, 11)),
+    "fenced-lock": Service((None, 0, 0), _owned, _fenced_lock, lambda random, *_: random.randint(1, 11)),
     "bank": Service(
         0,
         lambda random, new: random.choice([("read", None), ("transfer", ("x", "y", 1))]),

@@ -16,12 +16,14 @@ from msgspec.structs import replace
 from splitbrain.checkers.formats.batches import Batch, NumberedEvents
 from splitbrain.checkers.formats.edn.parser import Pair
 from splitbrain.checkers.history.display import format_value
+from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
 
 Keyed = Literal["auto", "yes", "no"]
 SAMPLE_INVOCATIONS = 1000  # how many invocations decide whether values are keyed
 NO_ARGUMENT = frozenset({"read", "get", "dequeue", "pop", "acquire", "release", "drain", "peek", "size"})
 STEP_ACTIONS = frozenset({"r", "w", "read", "write", "append"})  # first elements of the steps of a transaction
+TAKE_KEYS = frozenset({"assign", "subscribe", "debug-topic-partitions"})  # their argument is a list of keys
 KEYED_HINT = "use --keyed yes or --keyed no"
 
 
@@ -175,7 +177,7 @@ def _split_value(event: Event) -> tuple[Key, object] | None:
 def _classify_invocation(event: Event) -> KeyEvidence:
     """Return how strongly the shape of an invocation's value suggests that it is a [key value] pair."""
     pair = _split_value(event)
-    if pair is None or is_transaction(event.value):
+    if pair is None or is_transaction(event.value) or has_log_steps(event.value) or event.f in TAKE_KEYS:
         return KeyEvidence.UNKEYED
     key, value = pair
     if len(event.value) == 1:

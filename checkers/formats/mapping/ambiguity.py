@@ -13,6 +13,8 @@ from splitbrain.checkers.models.lock import parse_token
 METADATA = r"latency|duration|elapsed|time|node|host|server|attempts?|retries|exception|final|debug"
 HARMLESS_NAMES = rf".*({METADATA}|id)(ns|us|ms|s)?"
 TOKEN_NAMES = r".*(token|fence)"
+VERSION_NAMES = r"version|revision|rev|etag|generation"
+CONDITION_NAMES = rf"if(none)?match|if(not)?(exists|absent)|(if|expect(ed)?|match|cas)({VERSION_NAMES})"
 SUCCESS_NAMES = rf"{RESULT_NAMES}|ok|success|succeeded|swapped|applied|acquired|granted"
 
 
@@ -93,6 +95,11 @@ def find_ambiguity(fields: FieldMapper) -> str:
             f"{where}: no {format_value(name)}, unlike line {fields.first_stated_ok}, "
             f"and invalid if that means success; write ok, fail or info, or confirm with --field type={name}"
         )
+    if fields.doubtful_return:
+        line, name, value = fields.doubtful_return
+        problem = f"invalid if this operation succeeded, but the ignored {format_value(name)} is {format_value(value)}"
+        options = f"use --field {quote(f'error={name}')} if it reports errors, or else --ignore {quote(name)}"
+        return one_line(f"{fields.source}:{line}: {problem}; {options}")
     if fields.first_not_found and "error" not in fields.overrides:
         return one_line(
             f"{fields.source}:{fields.first_not_found}: invalid if a read that found no key has returned null; confirm "
@@ -101,18 +108,34 @@ def find_ambiguity(fields: FieldMapper) -> str:
     for name, (_, value, _) in fields.unlisted.items():
         is_success = type(value) is bool and matches_name(name.rpartition(".")[2], SUCCESS_NAMES)
         if is_success and "result" not in fields.overrides:
-            return _describe_ambiguous_field(fields, name, "result", "not linearizable if every `ok` took effect")
+            return _describe_ambiguous_field(fields, name, "result", "invalid if every `ok` took effect")
         if is_success and "." in name:
             both = quote(f"result={fields.overrides['result']},{name}")
             options = f"use --field {both} if it is the result of a cas, or else --ignore {quote(name)}"
-            problem = f"not linearizable if every `ok` took effect, but the field {format_value(name)} was ignored"
+            problem = f"invalid if every `ok` took effect, but the field {format_value(name)} was ignored"
             return one_line(f"{fields.source}:{fields.ignored[name].line}: {problem}; {options}")
         if (
             "result" not in fields.overrides
             and matches_name(name, RESULT_NAMES)
             and str(value).lstrip(":").lower() not in OUTCOMES
         ):
-            return _describe_ambiguous_field(fields, name, "result", "not linearizable by its values")
+            return _describe_ambiguous_field(fields, name, "result", "invalid by its values")
+    return ""
+
+
+def find_ignored_condition(fields: FieldMapper, history: History) -> str:
+    """Return an error message if an ignored field may make updates conditional, which was not checked; otherwise ""."""
+    if not any(op.f in UPDATES and op.status == "ok" for op in history.columns.examples):
+        return ""
+    argument, result = (fields.names.get(role, "").rpartition(".")[0] for role in ("value", "result"))
+    for name, (line, _, event) in fields.unlisted.items():
+        parent, _, member = name.rpartition(".")
+        is_argument = event.type == "invoke" or (bool(fields.are_operations) and parent == argument not in ("", result))
+        is_version = matches_name(member, f"(prev(ious)?|old)?({VERSION_NAMES})")
+        if matches_name(member, CONDITION_NAMES) or (is_argument and is_version):
+            problem = f"valid if updates are unconditional, but the field {format_value(name)} was ignored"
+            advice = f"conditions on versions need a custom model; if it is no condition, use --ignore {quote(name)}"
+            return one_line(f"{fields.source}:{line}: {problem}; {advice}")
     return ""
 
 

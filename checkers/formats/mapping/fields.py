@@ -15,6 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.jepsen.independent import is_transaction
+from splitbrain.checkers.formats.jepsen.kafka import add_seek
 from splitbrain.checkers.formats.mapping.returns import CallMatcher, translate_kind
 from splitbrain.checkers.history.columnar.events import TYPES
 from splitbrain.checkers.history.display import READ_OPERATIONS, format_value, one_line
@@ -29,7 +30,7 @@ from splitbrain.checkers.history.operation import (
     is_mismatch,
 )
 from splitbrain.checkers.history.timestamps import parse_timestamp
-from splitbrain.checkers.history.values import Word
+from splitbrain.checkers.history.values import Word, as_integer
 
 Record = Mapping[str, Any]
 NATIVE_FIELDS = frozenset(Event.__struct_fields__)
@@ -124,6 +125,7 @@ class FieldMapper:
         self.annotation_count = self.first_annotation = 0
         self.first_stated_ok = self.first_assumed_ok = 0  # line numbers: with a status, and without
         self.first_not_found = 0  # the line of a read whose error was treated as a result of null
+        self.doubtful_return: tuple[int, str, object] | None = None  # the line, the field and its value
         self.dropped_line = 0  # the last line, if it was cut off and therefore ignored
         self.unterminated_cas_line = 0  # the last line, if it is a failed cas whose error may be cut off
         self.final_events: set[tuple[int, Process]] = set()  # by line, those marked as FINAL
@@ -137,6 +139,12 @@ class FieldMapper:
     def must_see_every_record(self) -> bool:
         """Whether even a field with a standard name may have another meaning, so that no fast path applies."""
         return bool(self.overrides or self.renames or self._has_returns or NATIVE_FIELDS.intersection(self.excluded))
+
+    @property
+    def has_porcupine_operations(self) -> bool:
+        """Whether records are Porcupine's operations, in which the client is optional and orders nothing."""
+        layout = {"process": "clientid", "start": "call(time)?", "end": "return(time)?"}
+        return all(matches_name(self.names.get(role, ""), pattern) for role, pattern in layout.items())
 
     @property
     def unlisted(self) -> dict[str, IgnoredField]:
@@ -210,9 +218,17 @@ class FieldMapper:
                 self.first_stated_ok = self.first_stated_ok or line
         else:
             events = [_build_event(by_role, kind, process, f)]
+            if self._has_returns and kind == "ok" and has_other_fields:
+                self._note_doubtful_return(record, line)
+        if has_other_fields and f == "assign" and any(record[name] is True for name in filter(self._is_seek, record)):
+            events = [add_seek(event, True) if event.value is not None else event for event in events]
         if has_other_fields or self.overrides:
             self._record_ignored(record, line, events[-1])
         return events
+
+    def _is_seek(self, name: str) -> bool:
+        """Return whether a field is Jepsen's `:seek-to-beginning?`, in any spelling."""
+        return matches_name(name.rpartition(".")[2], "seektobeginning") and name not in self.excluded
 
     def _match_with_call(self, by_role: dict[str, Any], line: int) -> None:
         """Give a call or a return the type of an event, and a completion the fields that it omits."""
@@ -241,7 +257,7 @@ class FieldMapper:
         self.names, self.seen = dict(self.overrides), set()
         self._assign_roles(record, OPERATION_ALIASES)
         kind = _strip_colon(record.get(self.names.get("type", "")))
-        are_operations = "start" in self.names and kind not in ("invoke", "call")
+        are_operations = "start" in self.names and (self._look_up(kind) or kind) not in ("invoke", "call", "request")
         if not are_operations:
             self.names, self.seen = dict(self.overrides), set()
             self._assign_roles(record, EVENT_ALIASES)
@@ -289,8 +305,15 @@ class FieldMapper:
                 continue
             if name == FINAL and name not in self.excluded:  # never listed as ignored, so that no fast path skips it
                 self.final_events.update([(line, event.process)] if value is True else [])
-            elif value is not None and len(self.ignored) < MAX_IGNORED_FIELDS:
+            elif value is not None and len(self.ignored) < MAX_IGNORED_FIELDS and not self._is_seek(name):
                 self.ignored[name] = IgnoredField(line, value, event)
+
+    def _note_doubtful_return(self, record: Record, line: int) -> None:
+        """Remember the first ignored field which says that a return was no success. A boolean may be a result."""
+        for name, value in record.items():
+            is_ignored = name not in self.names.values() and name not in self.excluded
+            if is_ignored and value is not False and _guess_failure_role(name, value):
+                self.doubtful_return = self.doubtful_return or (line, name, value)
 
     def _assume_ok(self, record: Record, line: int) -> None:
         """Treat an operation without a status as successful. Raises HistoryError if an ignored field says otherwise."""
@@ -406,7 +429,8 @@ def _is_annotation(f: object, kind: object) -> bool:
 
 def _build_event(by_role: Record, kind: object, process: Process, f: str) -> Event:
     """Return an event of type `kind` from a record's fields by role. A completion's result becomes its value."""
-    error, version = by_role.get("error"), by_role.get("version", UNSET)
+    error = by_role.get("error")
+    version: Any = as_integer(by_role.get("version", UNSET))
     return Event(
         index=by_role.get("index", MISSING),
         time=by_role.get("time", MISSING),

@@ -5,7 +5,9 @@ from typing import Any, NamedTuple
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import HistoryError
 
-EVENT_TYPES = {"call": "invoke", "false": "invoke", "return": "ok", "true": "ok"}
+EVENT_TYPES = dict.fromkeys(("call", "request", "false"), "invoke") | dict.fromkeys(
+    ("return", "response", "true"), "ok"
+)
 """By lower-case name. Porcupine's `EventKind` is a boolean."""
 
 

@@ -21,6 +21,7 @@ from splitbrain.checkers.history.columnar.codes import FAIL, INFO, INVOKE, NONE_
 from splitbrain.checkers.history.columnar.values import ValueTable
 from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
+from splitbrain.checkers.history.log_steps import WITH_STEPS, has_log_steps
 from splitbrain.checkers.history.operation import (
     MISSING,
     NEMESIS,
@@ -98,6 +99,8 @@ class Recording:
         """Whether the key of an operation is that of its completion, since the invocation may lack it."""
         self.calls_inferred = False
         """Whether the file had only completions. Each then follows a made-up invocation with the same index."""
+        self.has_sequential_processes = True
+        """Whether an operation follows the one of its process that ends at the time at which it starts."""
         self.time_formats = TimeFormats()
         self._meter = meter or Meter(Budget())
         self._size = 0
@@ -125,6 +128,11 @@ class Recording:
         self.process += process
         self.line += line_column
         values = k.list_values(events, code, process, self.processes.get(NEMESIS, MISSING))
+        if not self.names.keys().isdisjoint(WITH_STEPS):  # what an indeterminate transaction on logs reported counts
+            for position in [
+                i for i, event in enumerate(events) if event.type == "info" and has_log_steps(event.value)
+            ]:
+                values[position] = events[position].value
         self.value += self._encode_values("value", lines, values)
         self._add_keys(lines, events, before)
         self._add_indexes(line_column, events, before)

@@ -132,6 +132,7 @@ class RecordedOperations(LazyOperations):
                 f=name, value=value, process=process, key=key, status="info", error=error,
                 call_time=None if time == MISSING else time, call_rank=call, call_index=call_index,
                 return_index=return_index, line=r.line[call], call_inferred=r.calls_inferred,
+                reported=None if end < 0 else table.value(r.value[end]),
             )  # fmt: skip
         result, return_time = table.value(r.value[end]), r.time[end]
         op = Operation(  # with more than 15 keywords, Python would pass them in a dict, at twice the cost

@@ -3,6 +3,7 @@
 Values are numbered so that equal values have equal numbers. `kernels.bytecode` executes the result.
 """
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -34,7 +35,7 @@ from splitbrain.checkers.models import Model, State, cas_argument
 from splitbrain.checkers.models.counter import reports_total
 from splitbrain.checkers.models.hints import INSERTIONS, as_elements, find_duplicate
 from splitbrain.checkers.models.kv import initial_string_of_key, visible_appends
-from splitbrain.checkers.models.lock import ANONYMOUS_OWNER, owner_of, reported_token
+from splitbrain.checkers.models.lock import owner_of, reported_token
 from splitbrain.checkers.models.multi_register import parse_micro_ops
 from splitbrain.checkers.models.queue import Bag, priority_key, require_not_null
 from splitbrain.checkers.models.register import NO_VERSION, binding_version, is_update, value_after, values_by_version
@@ -145,33 +146,58 @@ def _encode_lock(initial: State, kinds: Sequence[Operation]) -> Encoding:
     return _encode_register(initial, swaps)
 
 
-def _encode_fenced_lock(initial: tuple[State, State], kinds: Sequence[Operation]) -> Encoding | None:
-    """Encode a fenced lock as its holder and the rank of the newest token among all tokens.
+def _encode_fenced_lock(initial: tuple[State, State, int], kinds: Sequence[Operation]) -> Encoding | None:
+    """Encode a fenced lock as its last owner and a word of three parts, since programs cannot branch.
 
-    Returns None if the initial token is neither an integer nor null.
+    The parts are the rank of the newest grant (a token and its owner), a bit for a holder whose token is unknown, and
+    the number of acquisitions not yet released. Returns None if the lock is held at first, or if the initial token is
+    neither an integer nor null.
     """
-    holder, newest = initial
-    if not isinstance(newest, int | None):
+    holder, newest, _ = initial
+    if holder is not None or not isinstance(newest, int | None):
         return None
-    tokens = [
-        None,
-        *sorted(token for token in {newest, *map(reported_token, interruptible(kinds))} if token is not None),
-    ]
-    number, position = Interner({None: 0}), {token: position for position, token in enumerate(tokens)}
+    count, unknown, rank = MAX_AMOUNT - 1, MAX_AMOUNT, -2 * MAX_AMOUNT  # the masks of the parts
+    number = Interner({None: 0})
+    known = {(token, number[op.value]) for op in interruptible(kinds) if (token := reported_token(op)) is not None}
+    grants = sorted(known if newest is None else {*known, (newest, 0)})
+    tokens, position = [None, *(token for token, _ in grants)], {g: -rank * n for n, g in enumerate(grants, 1)}
 
     def compile_operation(op: Operation) -> Program:
-        owner = number[ANONYMOUS_OWNER if op.value is None else op.value]
+        owner, token = number[owner_of(op)], reported_token(op)
         if op.f == "release":
-            return EQUAL, 0, ALL_BITS, owner, STORE, 0, ALL_BITS, 0
-        token = position[reported_token(op)]
-        return *((BELOW, 1, ALL_BITS, token, STORE, 1, ALL_BITS, token) if token else ()), STORE, 0, ALL_BITS, owner
+            return EQUAL, 0, ALL_BITS, owner, UNEQUAL, 1, count, 0, ADD, 1, ALL_BITS, -1
+        if token is None:
+            return STORE, 1, ~rank, unknown + 1, STORE, 0, ALL_BITS, owner
+        grant = position[token, owner]
+        program = [BELOW, 1, ALL_BITS, grant + unknown, UNEQUAL, 1, ALL_BITS, grant]  # an older grant, or this one held
+        for rival in grants[bisect_left(grants, (token, 0)) : bisect_left(grants, (token, owner))]:
+            program += UNEQUAL, 1, rank, position[rival]
+        return (
+            *program,
+            CLEAR,
+            1,
+            ALL_BITS,
+            grant,
+            STORE,
+            1,
+            rank,
+            grant,
+            ADD,
+            1,
+            ALL_BITS,
+            1,
+            STORE,
+            0,
+            ALL_BITS,
+            owner,
+        )
 
-    start, programs, owners = (
-        [number[holder], position[newest]],
-        [*map(compile_operation, interruptible(kinds))],
-        [*number],
-    )
-    return Encoding(start, programs, lambda vector: (owners[vector[0]], tokens[vector[1]]))
+    def decode(vector: list[int]) -> State:
+        owner, word = vector
+        return owners[owner] if word & count else None, tokens[word // -rank], 0 if word & unknown else word & count
+
+    programs, owners = [*map(compile_operation, interruptible(kinds))], [*number]
+    return Encoding([0, 0 if newest is None else position[newest, 0]], programs, decode)
 
 
 def _encode_multi_register(initial: frozenset[tuple[State, State]], kinds: Sequence[Operation]) -> Encoding:

@@ -19,6 +19,23 @@ def assign(process, *keys):
     return (process, "assign", keys, keys)
 
 
+def seek(process, *keys):
+    return (process, "assign", {"keys": keys, "seek-to-beginning?": True}, None)
+
+
+def txn(process, *replies, kind="ok"):
+    """A transaction of (key, offset, value) for each send, and {key: records} for each poll."""
+    steps = [["poll"] if type(reply) is dict else ["send", reply[0], reply[2]] for reply in replies]
+    ended = [["poll", reply] if type(reply) is dict else ["send", reply[0], reply[1:]] for reply in replies]
+    return (process, "txn", steps, ended, kind)
+
+
+def at_once(*rows):
+    events = turns(*rows)
+    return events[::2] + events[1::2]
+
+
+UNANSWERED = (2, "poll", [["poll"]], None, "fail")
 A, B, C = (0, "a"), (2, "b"), (3, "c")
 SENT = [send(0, value, offset) for offset, value in (A, B, C)]
 ALL = poll(9, A, B, C)
@@ -35,7 +52,25 @@ ALL = poll(9, A, B, C)
         ([*SENT, poll(1, A, B), poll(1, B, C)], "out of order", 2),
         ([*SENT, poll(1, A), assign(1, "k", "x"), poll(1, C), ALL], "skipped record", 3),
         ([*SENT, poll(1, A, B), assign(1, "k"), poll(1, B, C)], "out of order", 2),
-        ([*SENT, poll(1, A), assign(1, "k"), poll(1, A), poll(1, A, B, C)], "out of order", 2),
+        ([*SENT, poll(1, A), assign(1, "k"), poll(1, A, B, C)], "out of order", 2),
+        ([*SENT, poll(1, A), seek(1, "k"), poll(1, A), poll(1, A, B, C)], "out of order", 2),
+        ([*SENT, poll(1, A), seek(1, "k"), poll(1, B, C)], "skipped record", 3),
+        ([seek(1, "k"), *SENT, UNANSWERED, assign(1, "x", "k"), poll(1, B, C)], "lost write", 3),
+        ([*SENT, assign(2, "x"), UNANSWERED, poll(1, B, C)], "lost write", 2),
+        (
+            [txn(0, ("k", 0, "a"), ("x", 0, "a"), kind="info"), send(1, "b", 0), poll(2, A, key="x")],
+            "conflicting offsets",
+            3,
+        ),
+        ([txn(0, ("k", 0, "a"), ("k", 2, "b"), kind="info"), poll(2, B)], "lost write", 2),
+        ([txn(0, ("k", None, "b"), ("k", None, "a"), kind="info"), poll(2, A, B)], "out of order", 2),
+        ([SENT[1], send(0, "a", None, "info"), poll(2, A, B)], "out of order", 3),
+        ([send(0, "a", 1, "info"), poll(2, A)], "duplicated element", 2),
+        ([*SENT, txn(1, {"k": [(6, "a")]}, kind="fail"), ALL], "duplicated element", 2),
+        ([*SENT, txn(1, {"k": [A, C]}, kind="info"), ALL], "skipped record", 2),
+        ([*SENT, poll(1, A, B), txn(1, {"k": [B]}, kind="fail"), ALL], "out of order", 2),
+        ([send(0, "a", 0, "fail"), txn(1, {"k": [A]}, kind="fail")], "unexpected value", 2),
+        ([(0, "append", "a", 0), (1, "poll", 1, []), (1, "poll", None, [A])], "out of order", 2),
         ([*SENT, poll(1, B, A), ALL], "out of order", 1),
         ([SENT[1], SENT[0]], "out of order", 2),
         ([send(0, "a", None, "fail"), poll(1, A)], "unexpected value", 2),
@@ -56,7 +91,19 @@ def test_an_anomaly_is_named_with_its_operations(rows, anomaly, size):
     ("rows", "verdict"),
     [
         pytest.param([*SENT, poll(1, A), poll(1), poll(1, B, C)], "valid", id="gaps and lag"),
-        pytest.param([*SENT, poll(1, A, B), assign(1, "k"), poll(1), poll(1, A, B, C)], "valid", id="rewound"),
+        pytest.param([*SENT, poll(1, A, B), seek(1, "k"), poll(1), poll(1, A, B, C)], "valid", id="rewound"),
+        pytest.param([*SENT, seek(2, "k"), UNANSWERED, poll(2, B, C), ALL], "valid", id="moved after a seek"),
+        pytest.param([txn(0, ("k", 0, "x"), kind="info"), *SENT[1:], send(1, "a", 0), ALL], "valid", id="timed out"),
+        pytest.param([txn(0, ("k", 1, "x"), kind="fail"), *SENT, ALL], "valid", id="aborted"),
+        pytest.param([txn(0, ("k", 0, "a"), ("x", 0, "b"), kind="info"), poll(1, A)], "valid", id="half reached"),
+        pytest.param([send(0, "b", None, "info"), SENT[0], poll(1, A, B)], "valid", id="took effect late"),
+        pytest.param([*SENT, txn(1, {"k": [A, B]}, kind="fail"), poll(1, A, B, C)], "valid", id="rolled back"),
+        pytest.param([*SENT, txn(1, {"k": [A, B]}, kind="fail"), poll(1, C), ALL], "valid", id="not rolled back"),
+        pytest.param([*SENT, (1, "poll", [["poll"]], ["timeout"], "fail"), ALL], "valid", id="error as value"),
+        pytest.param([send(0, "a", 0.0), poll(1, (0.0, "a"))], "valid", id="offsets with a point"),
+        pytest.param([(0, "append", "a", 0), (1, "poll", 0, [A]), (1, "poll", 0, []), (1, "poll", None, [A])], "valid"),
+        pytest.param([SENT[0], txn(1, {"k": [A]}, kind="fail")], "unknown", id="polled only by an aborted one"),
+        pytest.param([*SENT, ALL, (1, "poll", [["poll"]], [["poll"]])], "unknown", id="reply not recorded"),
         pytest.param([*SENT, poll(1, A), assign(1, "k"), poll(1, B, C)], "valid", id="still assigned"),
         pytest.param([*SENT, poll(1, A), assign(1, "x"), assign(1, "k"), poll(1, C), ALL], "valid", id="assigned anew"),
         pytest.param([*SENT, (1, "subscribe", ["k"], ["k"]), poll(1, A), assign(1, "k"), poll(1, C), ALL], "valid"),
@@ -88,6 +135,7 @@ def test_no_false_alarm(rows, verdict):
         [(0, "poll", 0, 3)],
         [(0, "poll", 0, [{1: 2, 3: 4}])],
         [(0, "send", 1, 1)],
+        [send(0, 7, 0), poll(1, (0, "7"))],
         [(0, "send", [["send", "k", "a"]], [["send", "k", [0, "b"]]])],
         [(0, "poll", [["poll"]], [["poll", [A]]])],
         [(0, "txn", [["r", "k", None]], [["r", "k", 1]])],
@@ -104,6 +152,21 @@ def test_a_malformed_operation_is_refused_with_its_line(rows):
 def test_results_that_may_be_offsets_or_echoes_are_read_both_ways(records, verdict):
     result = check(turns((0, "append", 0, 0), (1, "append", 1, 1), (2, "poll", 0, records)), "log")
     assert (result.verdict, "if that is its offset" in result.reason) == (verdict, verdict == "unknown")
+
+
+@pytest.mark.parametrize("kind", ["ok", "info"])
+@pytest.mark.parametrize("size", [2, 3, 2000])
+def test_transactions_that_poll_one_another_in_a_cycle_are_g1c(size, kind):
+    ring = [txn(n, (n, *A), {(n + 1) % size: [A]}, kind=kind) for n in range(size)]
+    last = (size, "poll", [["poll"]], [["poll", {n: [A] for n in range(size)}]])
+    violation = check(at_once(*ring, last), "log").violation
+    assert (violation.anomaly, len(violation.window)) == ("G1c", size)
+    assert check(at_once(txn(0, (0, *A), {}), *ring[1:], last), "log").verdict == "valid"
+
+
+def test_the_order_of_writes_makes_no_cycle():
+    first, second = txn(0, ("k", *A), ("x", *B), {"y": [A]}), txn(1, ("k", *B), ("x", *A), ("y", *A), {})
+    assert check(at_once(first, second, poll(2, A, B), poll(3, A, B, key="x")), "log").verdict == "valid"
 
 
 def test_all_keys_are_checked_on_request():
@@ -144,3 +207,9 @@ def test_a_long_file_whose_lists_are_not_frozen_is_judged_like_its_events(last, 
     rows += [(0, "append", [1], 0), (1, "poll", 0, [(0, last)])]
     history = formats.read(write_turns(tmp_path / "history.jsonl", *rows))
     assert check(history, "log").verdict == check(turns(*rows), "log").verdict == verdict
+
+
+def test_a_long_file_keeps_what_timed_out_transactions_reported(tmp_path):
+    rows = [row for offset in range(600) for row in (send(0, offset, offset), poll(1, (offset, offset)))]
+    path = write_turns(tmp_path / "history.jsonl", *rows, send(2, "a", 1, "info", key="x"), poll(1, A, key="x"))
+    assert check(formats.read(path), "log").violation.anomaly == "duplicated element"

@@ -56,3 +56,31 @@ def test_the_identifier_of_a_request_is_not_taken_for_an_owner(model):
         check(turns(acquire(0, reply, "u0"), release(0, reply, "u1")), model)
     assert check(turns(acquire(0, reply, "u0"), release(0, reply, "u0")), model).verdict == "valid"
     assert check(turns(acquire(0, reply, "u0"), acquire(1, reply | {"client": "b"}, "u1")), model).verdict != "valid"
+
+
+@pytest.mark.parametrize(
+    ("rows", "verdict"),
+    [
+        ([acquire(0, 11), acquire(1, 12), release(0)], "invalid"),
+        ([acquire(0, {"owner": "a", "token": 11}), acquire(1, {"owner": "b", "token": 12}), release(0)], "invalid"),
+        ([acquire(0, "11"), acquire(0, "12"), acquire(1, 13.0), release(1)], "valid"),
+        ([acquire(0, 8, "a"), acquire(1, 8, "a"), release(0, value="a"), release(0, value="a")], "valid"),
+        ([acquire(0, 8), acquire(0, 8), release(0), release(0), release(0)], "invalid"),
+        ([acquire(0, 8), acquire(0, 9), release(0), release(0)], "invalid"),
+        ([acquire(0, 8), release(0), acquire(0, 8)], "invalid"),
+        ([acquire(0, 8), acquire(1, 8)], "invalid"),
+        ([acquire(0, 8), acquire(1, 9), acquire(0, 8)], "invalid"),
+        ([acquire(0, 8), (*acquire(1), "info"), acquire(1, 8)], "invalid"),
+    ],
+)
+@pytest.mark.parametrize("engine", ["auto", "reference"])
+def test_a_fenced_lock_tells_its_owners_apart(rows, verdict, engine):
+    assert check(turns(*rows), "fenced-lock", engine=engine).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    "rows", [[acquire(0, {"owner": "a", "token": 1}), release(1, {"owner": "a"})], [acquire(0, 7), release(0, value=7)]]
+)
+def test_a_fenced_lock_whose_owners_are_unclear_is_refused(rows):
+    with pytest.raises(ModelError):
+        check(turns(*rows), "fenced-lock")
