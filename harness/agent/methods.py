@@ -47,6 +47,7 @@ from .processes.procfs import read_cpu_quota, read_process_state
 from .processes.supervisor import read_log, shorten_log
 from .processes.systemd import open_node_process
 from .processes.tree import NodeProcess, RoleTrees
+from .stray_data import StrayData
 
 _DEADLINE_S = 10.0
 _CHUNK_BYTES = 1 << 20
@@ -74,6 +75,7 @@ class Agent:
         self._layers = FaultLayers(directory, self._data_directory)
         self._unit: str = options.service
         self._node = open_node_process(directory, self._unit)
+        self._stray_data = StrayData(directory, lambda: [process.pid for process in self._node.tree()])
         self._log_snapshot = b""
         self._commands = NodeCommands(directory)
         self._slow_process = Process(directory / "slow.pid")
@@ -157,6 +159,7 @@ class Agent:
         self._commands.kill_all(_DEADLINE_S)
         for process in (self._queue_process, self._slow_process, self._memory_process, self._node):
             process.kill(_DEADLINE_S)
+        self._stray_data.close()
         self._layers.remove()
         self._node.wait_for_exit_records(_DEADLINE_S)  # a new file would keep the directory from being removed
         shorten_log(self._directory / _LOG_FILE)
@@ -207,6 +210,10 @@ class Agent:
     def layer_problems(self) -> list[str]:
         """Return the ways in which the layers themselves have failed."""
         return self._layers.find_problems()
+
+    def search_stray_data(self, method: str, arguments: Arguments) -> object:
+        """Take a step of the search for data outside the data directory; see `StrayData`."""
+        return getattr(self._stray_data, method)(**arguments)
 
     # -- load
 
@@ -378,6 +385,7 @@ class Agent:
 
     def observe(self) -> dict[str, object]:
         """Return the externally visible state of the node; see `NodeObservation`."""
+        self._stray_data.find()  # soon after a restart, before updates have replaced the old content
         filters = self._filters.counts()
         node, listeners = self._node.state(), self._port.listeners()
         ports = PortUse(listeners, () if listeners else self._port.candidate_endpoints())

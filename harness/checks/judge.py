@@ -155,6 +155,8 @@ def _amend_checks(
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if caveat := _find_caveat(test, events):
         checks |= {name: _add_caveat(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
+    if observations.stray_data is not None:
+        checks["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.stray_data}")
     if observations.layer_failure is not None:
         checks = _withdraw_violations(checks, observations.layer_failure)
     return checks | _check_completeness(observations, checks)
@@ -211,7 +213,7 @@ def _find_deciding_check(
     checks: Mapping[str, Check], verdict: Verdict, observations: RunObservations, events: Sequence[Event]
 ) -> Check:
     """Return the first check that has the merged verdict, unless another says why the run tested nothing."""
-    first = [checks["nemesis"]] if observations.layer_failure is not None else []
+    first = [checks["nemesis"]] if observations.layer_failure or observations.stray_data else []
     if observations.failure is not None:
         first.append(checks["recovery"])
     if observations.ended_early_ns is not None:

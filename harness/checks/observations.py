@@ -48,6 +48,7 @@ class RunObservations(msgspec.Struct):
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
     - `disk_error_output`: see `Machines.disk_error_output`.
     - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
+    - `stray_data`: where a node keeps data that the power failures did not reach.
     - `custom_checks`: the row of each of the adapter's checks.
     - `rounds`: the rounds of a scenario so far.
     - `ended_early_ns`: when `--fail-fast` saw a violation.
@@ -75,6 +76,7 @@ class RunObservations(msgspec.Struct):
     logs: FetchedLogs | None = None
     disk_error_output: Mapping[str, Sequence[OutputRange]] = {}
     layer_failure: str | None = None
+    stray_data: str | None = None
     custom_checks: Mapping[str, Check] = {}
     rounds: Sequence[Round] = ()
     ended_early_ns: int | None = None

@@ -33,6 +33,7 @@ from splitbrain.harness.environments.policy import Policy
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
 from splitbrain.harness.environments.settings import PacketFilter as PacketFilter
+from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure
 
 Node = str
@@ -430,6 +431,9 @@ class Machines(Runtime):
         """Return why nodes can never have a disk or clock layer here; None if they may. `service` is the system's."""
         return None
 
+    stray_data: StrayDataSearch | None = None
+    """None if the nodes' files cannot be seen."""
+
     async def sync_baseline(self) -> None:
         """Make the disk layer treat everything that was written so far as durable, if there is one."""
 
@@ -439,6 +443,11 @@ class Machines(Runtime):
         At the end of a run, `is_final` also asks whether the disk faults could reach the system at all.
         """
         return None
+
+    async def describe_stray_data(self) -> str | None:
+        """Describe data that the power failures did not reach, because it is outside `node.data`; else None."""
+        files = self.stray_data and await self.stray_data.find()
+        return str(files) if files else None
 
     async def find_recovery_obstacle(self) -> str | None:
         """Return a side effect of the faults that may keep even a correct cluster from recovering; else None."""

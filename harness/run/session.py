@@ -392,6 +392,7 @@ class Session:
     async def _collect_observations(self, workers: Sequence[Worker]) -> None:
         """Close the clients, and record node exits, the stall limit, and the client methods that blocked."""
         await self._collect_exits()
+        self.observations.stray_data = await self.environment.describe_stray_data()
         self.observations.recovery_obstacle = await self.environment.find_recovery_obstacle()
         for worker in workers:  # before teardown, since a client may contact its node when it closes
             worker.close()

@@ -124,6 +124,7 @@ async def check_concurrent_clients(fixture: Fixture) -> str:
     Also fails if a coroutine blocks its event loop or too many calls fail. Stores `fixture.examples` for the `errors`
     step. Raises `StepSkipped` if the verdict is unknown or no two updates overlapped.
     """
+    await fixture.mark_files()  # what a node writes only once, at its first requests, is no update
     events = await fixture.run_concurrent_clients()
     fixture.examples = {event.f: event for event in events if event.type == "invoke"}
     blocking = await fixture.environment.call_adapter(find_blocking, fixture.system)

@@ -57,6 +57,11 @@ class Fixture:
         self.began_s = began_s
         """The wall-clock time at which the smoke test began, for comparison with file modification times."""
 
+    async def mark_files(self) -> None:
+        """Have the step `data` consider only the files that the nodes change from now on."""
+        if (search := self.environment.stray_data) is not None and not self.environment.is_formed:
+            await self.environment.on_all(self.environment.nodes, search.mark)
+
     def new_key(self) -> int:
         """Return an unused key."""
         self._key += 1

@@ -7,22 +7,22 @@ looks like a working cluster, and each run reads the data of the previous one.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
-from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.local.environment import LocalEnvironment
+from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, query_status, short_repr
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
 from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND, FormError
+from splitbrain.harness.systems.commands import find_configured_paths
 from splitbrain.harness.systems.timeouts import describe_setting
 
 T = TypeVar("T")
@@ -35,8 +35,7 @@ _MIN_UPTIME_S = 3.0
 """How long nodes must keep running after the cluster is ready, to show that their command stays in the foreground."""
 _POLL_S = 0.2
 
-_NON_DATA_DIRECTORIES = ("/dev/", "/proc/", "/sys/", "/run/", "/var/log/")
-"""Directories that nodes may write to, since they do not hold data."""
+_USUAL_PLACES = ("/tmp/", "/var/", "/srv/", "/opt/", "/home/", "/data/")
 _MAX_FILES_PER_PATH = 1000
 _SHARED = "shared with other nodes and later runs; use `node.data`"
 
@@ -50,6 +49,7 @@ async def check_start(fixture: Fixture) -> str:
     if problem := await fixture.cluster.form(fixture.system.startup_timeout_s, _StartupWatcher(fixture).diagnose):
         raise StepFailed(problem)
     fixture.ready_ns = fixture.environment.now_ns()
+    await fixture.mark_files()
     return f"{len(fixture.test.nodes)} nodes were ready after {(fixture.ready_ns - began_ns) / 1e9:.1f} s"
 
 
@@ -264,49 +264,54 @@ def _require_capability(fixture: Fixture, capability: Capability) -> None:
         raise StepSkipped(f"this fault is not supported on {fixture.environment.name}")
 
 
-async def check_data_directory(fixture: Fixture) -> str:
-    """Fail if a node writes outside its directory, going by its open files and the paths in its configuration.
+async def check_data(fixture: Fixture) -> str:
+    """Fail if a node stores updates outside `node.data`.
 
-    Applies only to the environments `local` and `sim`.
+    A node that has changed files elsewhere while it served is restarted, to see whether it reads them back.
     """
+    environment, search = fixture.environment, fixture.environment.stray_data
+    if search is None or environment.is_formed:
+        raise NotApplicable("the nodes' files cannot be seen")
+    if environment.is_simulated:
+        await check_data_directory(fixture)
+    for node in environment.nodes:
+        if await search.watch(node):
+            _require_capability(fixture, Capability.KILL)
+            await _restart_and_read(fixture, search, node)
+        if (files := await search.find()) is not None:
+            is_shared = environment.name == LocalEnvironment.name and not files.paths[0].startswith(
+                ("/tmp/", f"{environment.location(node).directory}/")
+            )
+            raise StepFailed(f"{node} writes to {files.paths[0]}, {_SHARED}" if is_shared else str(files))
+    return "nodes keep no data outside `node.data`"
+
+
+async def _restart_and_read(fixture: Fixture, search: StrayDataSearch, node: Node) -> None:
+    """Restart a node while its changed files are watched. Then repeat a read, in case it loads data only on demand."""
+    await fixture.environment.kill(node)
+    await search.watch(node)
+    await fixture.environment.start(node)
+    await _require_recovery(fixture, f"{node} was killed and restarted")
+    fixture.close()
+    workload = fixture.test.new_workload()
+    for read in [example for f, example in fixture.examples.items() if f in workload.reads]:
+        with suppress(Definite):
+            await workload.carry_out(await fixture.client(node), read)
+
+
+async def check_data_directory(fixture: Fixture) -> str:
+    """Fail if a simulated node writes outside its directory, going by its opened files and its configuration."""
     environment = fixture.environment
-    if environment.name != LocalEnvironment.name and not environment.is_simulated:
-        raise NotApplicable("each node has its own disk")
     if path := environment.find_outside_state():
         raise StepFailed(f"a node writes to {path}, {_SHARED}")
-    for node in environment.nodes:
-        listeners = (await environment.observe(node)).get(PortUse).listeners
-        open_files = [path for listener in listeners if listener.pid for path in _list_writable_files(listener.pid)]
-        for path in [*open_files, *_find_files_written_since(fixture.began_s, _find_configured_paths(fixture, node))]:
-            if not path.startswith((f"{environment.location(node).directory}/", *_NON_DATA_DIRECTORIES)):
-                raise StepFailed(f"{node} writes to {path}, {_SHARED}")
+    locations = [environment.location(node) for node in environment.nodes]
+    for location in locations:
+        configured = find_configured_paths(fixture.system, location, locations)
+        usual = {path for path in configured if path.startswith(_USUAL_PLACES)}
+        for path in _find_files_written_since(fixture.began_s, usual):
+            if not path.startswith((f"{location.directory}/", "/var/log/")):
+                raise StepFailed(f"{location.name} writes to {path}, {_SHARED}")
     return "nodes write only to their own directories"
-
-
-def _list_writable_files(pid: int) -> Iterator[str]:
-    """Yield the files that a process has open for writing."""
-    with suppress(OSError):  # it has ended, or belongs to another user
-        for number in os.listdir(f"/proc/{pid}/fd"):
-            path = os.readlink(f"/proc/{pid}/fd/{number}")
-            flags = re.search(r"^flags:\s*(\d+)", Path(f"/proc/{pid}/fdinfo/{number}").read_text(), re.MULTILINE)
-            if flags and int(flags[1], 8) & os.O_ACCMODE and os.path.isfile(path):
-                yield path
-
-
-def _find_configured_paths(fixture: Fixture, node: Node) -> set[str]:
-    """Return the absolute paths mentioned in the node's commands, environment variables and generated files.
-
-    Only paths below the usual places for data, such as /tmp and /var, are recognised.
-    """
-    nodes = [fixture.environment.location(name) for name in fixture.environment.nodes]
-    location, system = fixture.environment.location(node), fixture.system
-    commands = system.role_commands(location, nodes).values() or [system.command(location, nodes)]
-    texts = [
-        *(word for command in commands for word in command),
-        *system.variables(location, nodes).values(),
-        *system.files(location, nodes).values(),
-    ]
-    return {path for text in texts for path in re.findall(r"(?<![\w./:])/(?:tmp|var|srv|opt|home|data)/[\w./-]+", text)}
 
 
 def _find_files_written_since(began_s: float, paths: set[str]) -> Iterator[str]:

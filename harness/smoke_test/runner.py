@@ -73,7 +73,7 @@ STEPS = (
     Step("cas", clients.check_cas, ("read",), frozenset({"read", "cas"})),
     Step("versions", clients.check_versions, ("read back",), frozenset({"read", "write"})),
     Step("compete", clients.check_concurrent_clients, ("start", "read", "write")),
-    Step("data", nodes.check_data_directory, ("start",)),
+    Step("data", nodes.check_data, ("start",)),
     Step("close", clients.check_close, ("start",)),
     Step("command", nodes.check_command, ("start",)),
     Step("kill", nodes.check_kill, ("command",)),

@@ -5,6 +5,7 @@ Every function raises `UsageError` for an answer of the wrong form.
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 from collections.abc import Mapping, Sequence
@@ -56,6 +57,18 @@ def read_upgraded_commands(system: System, node: NodeLocation, nodes: Sequence[N
         expected = f"a dict with commands for roles of {node.name} ({', '.join(old)})"
         raise _wrong_answer(system, "upgrade_command", expected, new)
     return {role: list(new.get(role, command)) for role, command in old.items()}
+
+
+def find_configured_paths(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> set[str]:
+    """Return the absolute paths, and those with `..`, in the node's commands, variables and generated files."""
+    commands = system.role_commands(node, nodes).values() or [system.command(node, nodes)]
+    texts = [
+        *(word for command in commands for word in command),
+        *system.variables(node, nodes).values(),
+        *system.files(node, nodes).values(),
+    ]
+    paths = {path for text in texts for path in re.findall(r"(?<![\w./:])(?:\.\./?)*/\w[\w./-]*", text)}
+    return {posixpath.normpath(posixpath.join(node.directory, path)) for path in paths}
 
 
 def defines_upgrade_command(system: System) -> bool:

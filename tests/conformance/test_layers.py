@@ -41,6 +41,13 @@ def test_power_fails_and_the_clock_steps_on_one_node_even_after_the_loss_of_its_
         observation = await environment.observe("n1")
         assert observation.get(DiskLayerState).damage["files"] == {"file": len("unsynced\n")}
         assert observation.get(ClockShift).off_ns == DAY_S * 10**9
+        assert await environment.describe_stray_data() is None
+
+        await environment.set_disk("n2", DiskSetting(volatile=True))
+        await run("n2", "mkdir db; echo update | tee db/log >requests")
+        await environment.set_disk("n2", DiskSetting())
+        await run("n2", "cat db/log")
+        assert (await environment.stray_data.find()) == ("n2", [f"{environment.location('n2').directory}/db/log"])
         assert await environment.find_layer_failure(is_final=True) is None
 
     run_on_cluster(ground, Gossip(), scenario)

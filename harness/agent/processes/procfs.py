@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from stat import S_IWUSR
 from typing import NamedTuple
 
 from ..measurements import CpuQuota
@@ -44,6 +45,31 @@ def read_process_state(pid: int) -> ProcessState | None:
 def all_pids() -> list[int]:
     """Return the pids of all processes that can be seen from here."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def list_foreign_pids() -> list[int]:
+    """Return the processes that see other mounts than this one does, because they are in another container."""
+    own, pids = Path("/proc/self/mountinfo").read_bytes().split()[0], []
+    for pid in all_pids():
+        with suppress(OSError):  # it has ended
+            pids += [pid] if Path(f"/proc/{pid}/mountinfo").read_bytes().split()[:1] != [own] else []
+    return pids
+
+
+def list_written_files(pid: int) -> set[str]:
+    """Return the paths that a process has open for writing. Raises OSError."""
+    paths = set()
+    for entry in os.scandir(f"/proc/{pid}/fd"):
+        with suppress(FileNotFoundError):  # it was closed meanwhile
+            if entry.stat(follow_symlinks=False).st_mode & S_IWUSR:
+                paths.add(os.readlink(entry.path))
+    return {path for path in paths if path.startswith("/")}
+
+
+def list_mapped_files(pid: int) -> set[str]:
+    """Return the paths of the shared mappings of a process. Raises OSError."""
+    lines = os.fsdecode(Path(f"/proc/{pid}/maps").read_bytes()).split("\n")
+    return {line[line.index("/") :] for line in lines if "/" in line and line.split()[1].endswith("s")}
 
 
 def descendants(root: int) -> list[ProcessState]:

@@ -141,7 +141,7 @@ class ContainerSpec:
     published: Mapping[int, str] = field(default_factory=dict)
     """Ports of the container, each with the address of the engine's machine on which it is published."""
     may_change_users: bool = False
-    """Whether it keeps the usual capabilities, because programs such as PostgreSQL refuse to run as root."""
+    """Whether it keeps the usual capabilities, because the node's processes and files may belong to other users."""
     capabilities: Collection[str] = ()
     """The Linux capabilities that it gets in addition to NET_ADMIN."""
     mounts_fuse: bool = False

@@ -47,6 +47,7 @@ class LocalEnvironment(AgentEnvironment):
 
     name: ClassVar[str] = "local"
     capabilities = AgentEnvironment.capabilities - {Capability.CPU_QUOTA}
+    _private_directory = "/tmp"
 
     def __init__(
         self,

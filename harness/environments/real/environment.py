@@ -49,12 +49,14 @@ from splitbrain.harness.environments.real.network import AddressBook, connect
 from splitbrain.harness.environments.real.rpc import AgentLink, Channel
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
     Commands,
     defines_upgrade_command,
+    find_configured_paths,
     format_commands,
     read_setup_commands,
     read_start_commands,
@@ -111,6 +113,8 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     attempts = 5
     """How many attempts a request makes to reach an agent before the node's machine counts as lost (as in Jepsen)."""
+    _private_directory: str | None = None
+    """Where, apart from its own directory, no other program than the node writes."""
 
     def __init__(
         self,
@@ -140,6 +144,12 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         if (reason := self.why_no_layers(system.service)) is not None:
             for layer in layers:
                 self._layers.rule_out(layer, reason)
+        self.stray_data = StrayDataSearch(
+            lambda node, step, arguments: self._call_agent(node, "search_stray_data", method=step, arguments=arguments),
+            lambda node: find_configured_paths(system, *self._adapter_arguments(node)),
+            system.logs,
+            self._private_directory,
+        )
         self.members = Members(self, system)
         self.custom_faults = CustomFaultCalls(self, FaultMethods(self, system).call)
         self._token = secrets.token_hex(4)
@@ -517,6 +527,9 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def find_layer_failure(self, is_final: bool = False) -> str | None:
         return await self._layers.find_failure(is_final)
+
+    async def describe_stray_data(self) -> str | None:
+        return await self._layers.describe_stray_data()
 
     async def find_recovery_obstacle(self) -> str | None:
         return await self._layers.find_clock_limitation()

@@ -20,10 +20,11 @@ from splitbrain.harness.agent.measurements import DiskLayerState
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node, OutputRange
 from splitbrain.harness.environments.clock_modes import MONOTONIC
 from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 
-_NOTHING_WRITTEN = "no node wrote anything under node.data: keep the system's data there, or leave out disk faults"
+_NOTHING_WRITTEN = "no node wrote anything under node.data"
 _ERROR_LINES = 3
 """How many of a node's last lines may give the error with which it exited."""
 
@@ -123,6 +124,8 @@ class NodeLayers:
             await self._repair_disk(node, previous)
         if setting == DiskSetting():
             return
+        if setting.volatile and not previous.volatile:
+            await self._search.mark(node)
         self._disks[node] = setting  # first, because a fault that was applied only in part must be repaired as well
         if setting.causes_errors and node not in self._nodes_with_errors:
             begin = await self._count_printed_bytes(node)
@@ -135,6 +138,7 @@ class NodeLayers:
     async def _repair_disk(self, node: Node, setting: DiskSetting) -> None:
         if setting.volatile:
             await self._kill_and_damage(node, "lose_power", torn=setting.torn, posix=setting.posix is True)
+            await self._search.watch(node)
         if node in self._nodes_with_errors:
             # Many correct programs stop serving after a disk error, until an operator restarts them.
             await self._environment.kill(node)
@@ -165,6 +169,21 @@ class NodeLayers:
         """The ranges of bytes that each node printed while its disk returned errors or corrupted data."""
         return self._error_output
 
+    @property
+    def _search(self) -> StrayDataSearch:
+        assert self._environment.stray_data is not None
+        return self._environment.stray_data
+
+    async def describe_stray_data(self) -> str | None:
+        """See `Machines.describe_stray_data`."""
+        if not self.has_disk or (files := await self._search.find()) is None:
+            return None
+        return str(files) if await self._has_written() else f"{_NOTHING_WRITTEN}; {files}"
+
+    async def _has_written(self) -> bool:
+        counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in self._environment.nodes)
+        return any(count["writes"] for count in msgspec.convert(counts, list[dict[str, int]]))
+
     # -- failures of the layers
 
     async def find_failure(self, is_final: bool) -> str | None:
@@ -177,10 +196,8 @@ class NodeLayers:
                     return f"{node}: {short(problems[0], 300)}"
             if side_effect := await self._find_side_effect(nodes):
                 return side_effect
-            if is_final and self._disks:
-                counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in nodes)
-                if not any(count["writes"] for count in msgspec.convert(counts, list[dict[str, int]])):
-                    return _NOTHING_WRITTEN
+            if is_final and self._disks and not await self._has_written() and not await self._search.find():
+                return f"{_NOTHING_WRITTEN}: keep the system's data there, or leave out disk faults"
         except EnvironmentFailure as failure:
             return f"the fault layers could not be checked: {failure}"
         return None

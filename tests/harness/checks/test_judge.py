@@ -74,6 +74,13 @@ def test_a_linearizable_history_of_a_cluster_that_recovered_is_valid():
     assert (results.leader_changes, results.seed) == (2, 3)
 
 
+def test_data_outside_the_disk_layer_makes_only_a_valid_run_inconclusive():
+    stray = structs.replace(SERVED, stray_data="n1 keeps data in /db")
+    results = judge(a_test("kill"), stray, events(*WRITE, *KILL, *READ), 1)
+    assert (results.verdict, "/db" in results.reason) == (Verdict.UNKNOWN, True)
+    assert verdict(a_test("kill"), stray, *WRITE, *KILL, *STALE) == Verdict.INVALID
+
+
 def test_a_run_in_which_one_kind_of_operation_never_succeeds_is_unknown():
     broken = [(0, "invoke", "write", 1, 5), (0, "fail", "write", 1, 5)]
     refused = [(0, "invoke", "cas", 1, [5, 6]), (0, "fail", "cas", 1, [5, 6])]

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import NodeLocation, System
-from splitbrain.harness.agent.measurements import PortUse
 from splitbrain.harness.smoke_test import nodes as steps
 from splitbrain.harness.smoke_test.errors import StepFailed
 
@@ -19,13 +18,8 @@ class Roles(System):
 
 
 def check_node(name):
-    async def observe(node):
-        return {PortUse: PortUse(())}
-
     location = NodeLocation(name, "10.0.0.1", 7000, f"/srv/run/{name}", "python")
-    environment = SimpleNamespace(
-        name="local", find_outside_state=lambda: None, nodes=[name], observe=observe, location=lambda node: location
-    )
+    environment = SimpleNamespace(find_outside_state=lambda: None, nodes=[name], location=lambda node: location)
     fixture = SimpleNamespace(environment=environment, system=Roles(), began_s=0)
     return asyncio.run(steps.check_data_directory(fixture))
 

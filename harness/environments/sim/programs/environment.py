@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
+from splitbrain.harness.agent.stray_data import StrayData
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
@@ -41,6 +42,7 @@ from splitbrain.harness.environments.sim.programs.output import PrintedLine, wri
 from splitbrain.harness.environments.sim.programs.recorder import Recorder
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, EPOCH_NS
 from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
+from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.environments.temporary import MEMORY_DIRECTORY, ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import PRINTED_LINES
@@ -92,6 +94,8 @@ class ProgramEnvironment(SimulatedEnvironment):
         self._resources = ExitStack()
         self._log_patterns: Collection[str] = ()
         self._notify_log: Callable[[Node, str, str], None] = lambda node, pattern, line: None
+        self._searches: dict[Node, StrayData] = {}
+        self.stray_data: StrayDataSearch = StrayDataSearch(self._search, self._opened_files.list_written, system.logs)
         self.members = Members(self, system)
         self.custom_faults = CustomFaultCalls(self, partial(self._call_own, AdapterSide.call_fault))
         if not defines_upgrade_command(system):
@@ -162,6 +166,8 @@ class ProgramEnvironment(SimulatedEnvironment):
                 address, port = addresses[host.name], self._system.port
                 location = NodeLocation(host.name, address, port, format_directory(index), sys.executable)
                 self._nodes[host.name] = ProgramNode(host, index, location)
+                self._searches[host.name] = search = StrayData(host.directory, list)
+                self._resources.callback(search.close)
         return hosts[-1]
 
     def _kill_all(self) -> None:
@@ -301,7 +307,13 @@ class ProgramEnvironment(SimulatedEnvironment):
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
         if setting.full or setting.corrupt:
             raise EnvironmentFailure(f"{node}: a full or corrupt disk cannot be injected: {_NOT_SIMULATED}")
+        was_volatile = self._nodes[node].host.disk.setting.volatile
         self._nodes[node].set_disk(setting, self._system.logs)
+        if setting.volatile != was_volatile:
+            await (self.stray_data.mark if setting.volatile else self.stray_data.watch)(node)
+
+    async def _search(self, node: Node, step: str, arguments: Mapping[str, object]) -> object:
+        return getattr(self._searches[node], step)(**arguments)
 
     def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
         return {name: node.error_output for name, node in self._nodes.items() if node.error_output}

@@ -77,6 +77,10 @@ class OpenedFiles:
         if readers and writers and (others := [other for other in readers | writers if other != node]):
             raise EscapeError(f"it shares {path} with {others[0]}, instead of keeping it under node.directory")
 
+    def list_written(self, node: Node) -> list[str]:
+        """Return the paths that the node has opened for writing."""
+        return [path for path, writers in self._writers.items() if node in writers]
+
     def find_outside_state(self, directories: Iterable[Path]) -> str | None:
         """Return a file outside the nodes' real directories that a node both reads and writes, if there is one."""
         inside = tuple(f"{directory}/" for directory in directories)  # SQLite, for one, opens files by their real paths

@@ -1,0 +1,60 @@
+"""Find data that nodes keep outside `node.data`, where no power failure reaches it. `agent.stray_data` says how."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from splitbrain.harness.escape import short
+
+_MAX_DIRECTORIES, _MAX_PATH_LENGTH = 3, 300
+
+
+class StrayFiles(NamedTuple):
+    """The files outside `node.data` that a node has changed while it served, and read back after a restart."""
+
+    node: str
+    paths: Sequence[str]
+
+    def __str__(self) -> str:
+        directories = sorted({posixpath.dirname(path) for path in self.paths})[:_MAX_DIRECTORIES]
+        return (
+            f"{self.node} keeps data in {short(', '.join(directories), _MAX_PATH_LENGTH)}, which no power failure "
+            f"reaches: after a restart it read back {short(posixpath.basename(self.paths[0]))}; move that under "
+            "node.data, or list it in `logs` if it is only a log"
+        )
+
+
+class StrayDataSearch:
+    """The search on all nodes. `call` calls a method of a node's `StrayData`, and `list_paths` is its `named`."""
+
+    def __init__(
+        self,
+        call: Callable[[str, str, Mapping[str, object]], Awaitable[object]],
+        list_paths: Callable[[str], Iterable[str]],
+        logs: Sequence[str],
+        private: str | None = None,
+    ) -> None:
+        self._call, self._list_paths, self._logs, self._private = call, list_paths, logs, private
+        self._watched: set[str] = set()
+
+    async def mark(self, node: str) -> None:
+        """Begin a period in which the running node serves updates."""
+        named = sorted(self._list_paths(node))
+        await self._call(node, "mark", {"named": named, "private": self._private, "logs": list(self._logs)})
+
+    async def watch(self, node: str) -> bool:
+        """End that period, before the node restarts. Return whether it has changed any file that could be data."""
+        if has_changes := bool(await self._call(node, "watch", {})):
+            self._watched.add(node)
+        return has_changes
+
+    async def find(self) -> StrayFiles | None:
+        """Return the files of the first node that has read some of them back."""
+        for node in sorted(self._watched):
+            if paths := msgspec.convert(await self._call(node, "find", {}), list[str]):
+                return StrayFiles(node, paths)
+        return None
