@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from graphlib import CycleError, TopologicalSorter
 
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history import History, Key
+from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.log_steps import SEEK
 from splitbrain.checkers.history.operation import Process
@@ -76,24 +76,24 @@ def _has_unpolled_records(log: Log, proofs: dict[int, Poll]) -> bool:
 
 def _find_cycle(history: History, logs: Logs) -> Contradiction | None:
     """Find transactions of which each polled a record of the one before it, so that none can have committed first."""
-    polled: dict[int, dict[int, tuple[Key, object]]] = {}  # by the indexes of the poller and the sender
+    polled: dict[int, dict[int, object]] = {}  # by the indexes of the poller and the sender
     for log in logs.by_key.values() if logs.mixed else ():
         senders = {a.value: a.index for a in log.appends if a.index in logs.mixed and a.status != "fail"}
         for poll in interruptible(log.polls):
             for _, value in poll.records if poll.index in logs.mixed else ():
                 if value in senders:
-                    polled.setdefault(poll.index, {})[senders[value]] = log.key, value
+                    polled.setdefault(poll.index, {})[senders[value]] = value
     try:
         TopologicalSorter(polled).prepare()
     except CycleError as error:
         cycle = error.args[1]  # the first and the last are the same
-        (key, value), (blocked, *others) = polled[cycle[1]][cycle[0]], (history.operations[i] for i in cycle[1:])
+        value, (blocked, *others) = polled[cycle[1]][cycle[0]], (history.operations[i] for i in cycle[1:])
         relation = "each other's records" if len(others) == 1 else "the records of one another in a cycle"
         sentence = (
             f"process {blocked.process} polled {format_value(value)} of process {others[-1].process}, and "
             f"{len(others) + 1} transactions polled {relation}, so none can have committed first: G1c"
         )
-        return Contradiction(key, AnomalyName.G1C, sentence, blocked, others)
+        return Contradiction(None, AnomalyName.G1C, sentence, blocked, others)
     return None
 
 

@@ -253,7 +253,7 @@ def _pad_replies(steps: Sequence[Any], reported: object) -> Sequence[Any]:
 
 def _name_log(key: object) -> object:
     """Return what identifies the log of a key. In JSON, the key 1 of a send is "1" in the map that a poll returns."""
-    return key if type(key) is str else str(key) if type(key) is int else freeze(key)
+    return key if type(key) is str else str(number) if type(number := as_integer(key)) is int else freeze(key)
 
 
 def _is_plain(op: Operation) -> bool:

@@ -186,7 +186,7 @@ class FieldMapper:
         if self.are_operations is False and self.must_see_every_record:
             self._match_with_call(by_role, line)
         process, f, kind = (
-            _strip_colon(by_role.get("process")),
+            _strip_colon(as_integer(by_role.get("process"))),
             self.rename(by_role.get("f")),
             _strip_colon(by_role.get("type")),
         )
@@ -430,9 +430,10 @@ def _is_annotation(f: object, kind: object) -> bool:
 def _build_event(by_role: Record, kind: object, process: Process, f: str) -> Event:
     """Return an event of type `kind` from a record's fields by role. A completion's result becomes its value."""
     error = by_role.get("error")
+    index: Any = as_integer(by_role.get("index", MISSING))
     version: Any = as_integer(by_role.get("version", UNSET))
     return Event(
-        index=by_role.get("index", MISSING),
+        index=index,
         time=by_role.get("time", MISSING),
         type=str(kind),  # type: ignore[arg-type]
         process=process,

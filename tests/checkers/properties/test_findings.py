@@ -27,7 +27,7 @@ def test_text_in_the_final_reads_of_a_set(first, last, code, tmp_path):
 @pytest.mark.parametrize("options", [[], EVENTUAL, ["--init", "0.0"]])
 @pytest.mark.parametrize(("total", "code"), [(7.0, 0), (7, 0), (4.0, 1)])
 def test_a_counter_takes_integers_with_a_point(total, code, options, tmp_path):
-    rows = (0, "add", 3.0, None), (1, "add", 4.0, None), (1, "read", None, total)
+    rows = (0.0, "add", 3.0, None), (1.0, "add", 4.0, None), (1, "read", None, total)
     assert check_command.run(write_turns(tmp_path / "history.jsonl", *rows), *options).exit_code == code
 
 

@@ -100,7 +100,7 @@ def test_an_anomaly_is_named_with_its_operations(rows, anomaly, size):
         pytest.param([*SENT, txn(1, {"k": [A, B]}, kind="fail"), poll(1, A, B, C)], "valid", id="rolled back"),
         pytest.param([*SENT, txn(1, {"k": [A, B]}, kind="fail"), poll(1, C), ALL], "valid", id="not rolled back"),
         pytest.param([*SENT, (1, "poll", [["poll"]], ["timeout"], "fail"), ALL], "valid", id="error as value"),
-        pytest.param([send(0, "a", 0.0), poll(1, (0.0, "a"))], "valid", id="offsets with a point"),
+        pytest.param([send(0, "a", 0.0, key=1.0), poll(1, (0.0, "a"), key="1")], "valid", id="points"),
         pytest.param([(0, "append", "a", 0), (1, "poll", 0, [A]), (1, "poll", 0, []), (1, "poll", None, [A])], "valid"),
         pytest.param([SENT[0], txn(1, {"k": [A]}, kind="fail")], "unknown", id="polled only by an aborted one"),
         pytest.param([*SENT, ALL, (1, "poll", [["poll"]], [["poll"]])], "unknown", id="reply not recorded"),
