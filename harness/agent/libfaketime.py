@@ -7,11 +7,14 @@ variables shows which time it got.
 
 from __future__ import annotations
 
+import glob
 import mmap
 import os
+import re
 import subprocess
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from .measurements import ClockShift
@@ -22,6 +25,13 @@ FILE = "faketime"
 _DATE_TIMEOUT_S = 1.0
 _GO_BUILD_INFO = b"\xff Go buildinf:"
 """A marker in every Go executable (see Go's package debug/buildinfo)."""
+_WALL_DEADLINES = {
+    "fdinfo/*": r"^clockid: 0\n.*\nsettime flags: 0[13]$",
+    "timers": r"^ClockID: 0$",
+    # A futex with FUTEX_CLOCK_REALTIME and a timeout, or an absolute clock_nanosleep, on x86-64 and arm64.
+    "task/*/syscall": r"^(?:(?:202|98|219|128) \S+ 0x1[08]9 \S+ 0x[^0]|(?:230|115) 0x0 0x1 )",
+}
+"""How the files of a process in /proc show a timer or a wait that ends at a time of the wall clock."""
 
 
 def find_library(root: Path = Path("/usr")) -> Path | None:
@@ -67,6 +77,16 @@ def find_obstacle(pid: int, directory: Path) -> str | None:
     except OSError:  # it has exited, or belongs to another user
         return None
     return None
+
+
+def has_wall_deadline(pid: int) -> bool:
+    """Return whether a process waits for a time of the wall clock. The library translates that only when it is set."""
+    for files, pattern in _WALL_DEADLINES.items():
+        for path in glob.glob(f"/proc/{pid}/{files}"):
+            with suppress(OSError):  # it is gone
+                if re.search(pattern, Path(path).read_text(encoding="ascii", errors="replace"), re.MULTILINE):
+                    return True
+    return False
 
 
 def measure_shift(directory: Path, variables: Mapping[str, str]) -> ClockShift:

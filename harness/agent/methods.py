@@ -383,6 +383,10 @@ class Agent:
         node = self._node.state()
         return libfaketime.find_obstacle(node.pid, self._directory) if node else None
 
+    def has_wall_deadline(self) -> bool:
+        """Return whether a process of the node waits for a time of the wall clock."""
+        return any(libfaketime.has_wall_deadline(process.pid) for process in self._node.tree())
+
     def observe(self) -> dict[str, object]:
         """Return the externally visible state of the node; see `NodeObservation`."""
         self._stray_data.find()  # soon after a restart, before updates have replaced the old content

@@ -140,6 +140,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         if self._uses_faketime:
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
+        self._shifted_by_faketime: set[Node] = set()
         self._layers = NodeLayers(self, self._call_agent, self._count_printed_bytes, layers, clock, system.logs)
         if (reason := self.why_no_layers(system.service)) is not None:
             for layer in layers:
@@ -508,6 +509,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         if self._layers.has_clock:
             await self._layers.set_clock(node, setting)
         elif self._uses_faketime:
+            self._shifted_by_faketime |= {node} if setting.offset_ms else set()
             await self._write_node_file(node, FAKETIME_FILE, clock_modes.format_offset(setting))
         else:
             await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
@@ -532,6 +534,9 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         return await self._layers.describe_stray_data()
 
     async def find_recovery_obstacle(self) -> str | None:
+        for node in sorted(self._shifted_by_faketime):
+            if await self._call_agent(node, "has_wall_deadline"):
+                return f"a clock fault may have stalled {node}, because libfaketime does not correct its pending timers"
         return await self._layers.find_clock_limitation()
 
     def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
