@@ -14,6 +14,7 @@ from splitbrain.harness.report.text import check_lines, render_error_lines
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.run import SavedResults, read_test
+from splitbrain.harness.systems.program import describe_programs
 
 _MAX_FAULTS_SHOWN = 6
 _MAX_DETAILS_SHOWN = 5
@@ -31,6 +32,7 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
     lines = [
         f"run            {store / row.run}",
         f"tested         {row.cell.tested}",
+        *(f"program        {program}" for program in describe_programs(results.programs if results else {})),
         f"cell           {row.cell}, seed {row.seed}",
         f"began          {_format_timestamp(row.began)}, took {row.seconds:.1f} s, version {row.version or 'unknown'}",
         *([f"campaign       {row.campaign}"] if row.campaign else []),

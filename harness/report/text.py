@@ -24,6 +24,7 @@ from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
 from splitbrain.harness.systems import can_simulate
+from splitbrain.harness.systems.program import describe_programs
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted import BadRecord, require_file
 
@@ -152,6 +153,7 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
     lines += render_error_lines(run / HISTORY)
     if results.verdict != Verdict.VALID:
         lines += [f"report page    {run / PAGE}", "               open this file in a browser to see all the evidence"]
+    lines += [f"program        {program}" for program in describe_programs(results.programs)]
     lines.append(f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes")
     return lines
 

@@ -172,25 +172,8 @@ def _encode_fenced_lock(initial: tuple[State, State, int], kinds: Sequence[Opera
         program = [BELOW, 1, ALL_BITS, grant + unknown, UNEQUAL, 1, ALL_BITS, grant]  # an older grant, or this one held
         for rival in grants[bisect_left(grants, (token, 0)) : bisect_left(grants, (token, owner))]:
             program += UNEQUAL, 1, rank, position[rival]
-        return (
-            *program,
-            CLEAR,
-            1,
-            ALL_BITS,
-            grant,
-            STORE,
-            1,
-            rank,
-            grant,
-            ADD,
-            1,
-            ALL_BITS,
-            1,
-            STORE,
-            0,
-            ALL_BITS,
-            owner,
-        )
+        program += CLEAR, 1, ALL_BITS, grant, STORE, 1, rank, grant, ADD, 1, ALL_BITS, 1
+        return *program, STORE, 0, ALL_BITS, owner
 
     def decode(vector: list[int]) -> State:
         owner, word = vector

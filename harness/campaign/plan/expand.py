@@ -7,7 +7,7 @@ from itertools import product
 from random import Random
 from typing import Any
 
-from splitbrain.harness.campaign.plan.schema import NONE, Plan
+from splitbrain.harness.campaign.plan.schema import NONE, OPTIONAL_AXES, Plan
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.options import OPTIONS, PLAN_KEYS
 from splitbrain.harness.stored_runs.jobs import Cell, Job
@@ -32,7 +32,7 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
     options = {
         name: value
         for name, value in {**values, **shared, "hosts": plan.hosts, "time_limit": plan.time_limit_s}.items()
-        if env in (OPTIONS[name].environments or (env,)) and not (value == NONE and OPTIONS[name].default is None)
+        if env in (OPTIONS[name].environments or (env,)) and not (value == NONE and name in OPTIONAL_AXES)
     }
     if env == "sim" and plan.sim_rate is not None and plan.axes.rate == [OPTIONS["rate"].default]:
         options["rate"] = plan.sim_rate

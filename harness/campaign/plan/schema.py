@@ -184,6 +184,8 @@ _AXIS_FIELDS: dict[str, Any] = {
     "env": _build_axis_field(replace(OPTIONS["env"], default="sim")),
     "nemesis": _build_axis_field(replace(OPTIONS["nemesis"], default=DEFAULT)),
 }
+OPTIONAL_AXES = frozenset(name for name, (_, default) in _AXIS_FIELDS.items() if default == [NONE])
+"""The axes on which `NONE` leaves the option out."""
 _Axes: Any = create_model("_Axes", __base__=_StrictModel, **_AXIS_FIELDS)
 
 

@@ -119,8 +119,10 @@ class ClockFault(NodeFault, frozen=True, kw_only=True):
 
     def resolve(self, view: ClusterView, random: Random) -> ClockSkew:
         """Choose among the nodes that answer, with a setting for each. Random offsets are large enough to measure."""
-        # The fault can be proved only on a node whose clock can be read.
-        nodes = choose_nodes(self.target, view.only_responding, random)
+        # The fault can be proved only on a node whose clock can be read, and has no effect on one that never reads it.
+        view = view.only_responding
+        readers = {node for node in view.up if _read_shift(view.now, node).time_ns is not None}
+        nodes = choose_nodes(self.target, view.without({*view.nodes} - readers) if readers else view, random)
         is_exact = all(status.clock_ns is not None and not status.error_ns for status in view.now.statuses.values())
         # Evidence is measured against this reading, so a smaller offset would never exceed its measurement error.
         error_ms = max((status.error_ns for status in view.now.statuses.values()), default=0) / _MS_NS

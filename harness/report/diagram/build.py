@@ -6,7 +6,6 @@ there, and to keep the nodes' states of that moment.
 
 from __future__ import annotations
 
-import tempfile
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -18,6 +17,7 @@ from splitbrain.harness.checks.outcome import LivenessViolation
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Recording, Step
+from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.replay import timeline
@@ -96,11 +96,8 @@ def _record(test: Test, digest: str | None, times_ns: Iterable[int]) -> Recordin
         recordings.append(environment.record(times_ns))
         return nullcontext()
 
-    with tempfile.TemporaryDirectory() as scratch:
-        if (
-            run_test(test, RunDirectory(Path(scratch), Path(scratch)), watch=watch, repeats_failure=False).digest
-            != digest
-        ):
+    with scratch_directory() as scratch:
+        if run_test(test, RunDirectory(scratch, scratch), watch=watch, repeats_failure=False).digest != digest:
             raise EnvironmentFailure("the run took another course when it was simulated again")
     return recordings[0]
 

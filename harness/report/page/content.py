@@ -80,6 +80,7 @@ from splitbrain.harness.stored_runs.run import (
     read_results,
     read_test,
 )
+from splitbrain.harness.systems.program import describe_programs
 from splitbrain.harness.untrusted import BadRecord, node_files
 
 _MAX_FAILED_OPERATIONS = 5
@@ -162,6 +163,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
         notes=[
             _describe_test(results.operations if results and is_pruned else spans.counts(), test),
+            *(f"Program: {short(program)}" for program in describe_programs(results.programs if results else {})),
             *(_describe_simulation(results) if results else []),
             *([_PRUNED_NOTE] if is_pruned else []),
             *_collect_notes(history, data),

@@ -41,6 +41,11 @@ def mistakes(text, tmp_path, options=()):
     return message
 
 
+def test_none_is_a_value_of_nemesis_but_leaves_out_other_options():
+    (cell,) = expand_cells(load_plan(None, {"seeds": {"count": 1}, "axes": {"nemesis": "none", "mutant": "none"}}))
+    assert (cell.nemesis, cell.mutant) == ("none", None)
+
+
 def arguments_of(cell):
     return to_arguments(cell.to_options(names_faults=True))
 
