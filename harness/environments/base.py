@@ -435,7 +435,7 @@ class Machines(Runtime):
     """None if the nodes' files cannot be seen."""
 
     async def sync_baseline(self) -> None:
-        """Make the disk layer treat everything that was written so far as durable, if there is one."""
+        """Make the layers ignore the nodes' start: all that was written is durable, and no clock has been read."""
 
     async def find_layer_failure(self, is_final: bool = False) -> str | None:
         """Return how the disk or clock layer has failed, so that the run says nothing about the system; else None.

@@ -53,14 +53,15 @@ async def ensure_base_image(engine: DockerEngine, say: Callable[[str], None], re
     return PYTHON_IMAGE
 
 
-async def require_image(engine: DockerEngine, say: Callable[[str], None], name: str) -> None:
-    """Pull the image, unless the engine has it. Raises `UsageError` if there is none."""
-    if await image_id(engine, name):
-        return
+async def require_image(engine: DockerEngine, say: Callable[[str], None], name: str) -> str:
+    """Return the image's digest, after pulling it if necessary. Raises `UsageError` if there is no such image."""
+    if digest := await image_id(engine, name):
+        return digest
     try:
         await _pull(engine, say, name)
     except EnvironmentFailure as error:
         raise UsageError(f"the image {name} does not exist and cannot be pulled ({error})") from error
+    return await image_id(engine, name) or name
 
 
 async def image_id(engine: DockerEngine, name: str) -> str | None:

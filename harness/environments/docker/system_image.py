@@ -60,8 +60,8 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
 
     async def _create_resources(self, image: str, published_on: str | None) -> None:
         """Pull the system's images if necessary, then create the network and the agents' containers."""
-        for system_image in filter(None, (self._system.image, self._system.upgrade_image)):
-            await require_image(self._engine, self.say, system_image)
+        names = filter(None, (self._system.image, self._system.upgrade_image))
+        self.image_ids = [await require_image(self._engine, self.say, name) for name in names]
         await super()._create_resources(image, published_on)
 
     async def _install_layers(self) -> None:

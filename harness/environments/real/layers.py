@@ -110,7 +110,9 @@ class NodeLayers:
     # -- disks
 
     async def sync_baseline(self) -> None:
-        """Make everything that the nodes have written so far durable."""
+        """Make everything that the nodes have written so far durable, and forget that they have read their clocks."""
+        if self.has_clock:
+            await gather_all(self.set_clock(node, ClockSetting()) for node in self._environment.nodes)
         if self.has_disk:
             await gather_all(self._call_agent(node, "sync_baseline") for node in self._environment.nodes)
 

@@ -301,8 +301,10 @@ class ProgramEnvironment(SimulatedEnvironment):
             program.reschedule_timers()
 
     async def sync_baseline(self) -> None:
-        for node in self._nodes.values() if self._has_disk_faults else ():
-            node.host.disk.begin_tracking()
+        for node in self._nodes.values():
+            node.host.clock.set(ClockSetting())
+            if self._has_disk_faults:
+                node.host.disk.begin_tracking()
 
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
         if setting.full or setting.corrupt:

@@ -9,6 +9,8 @@ import pytest
 from splitbrain.harness.agent.measurements import ClockShift, CpuQuota, QueueCounts
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, NodeObservation
+from splitbrain.harness.environments.docker.base_image import image_id
+from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
 from splitbrain.harness.errors import UsageError
@@ -66,6 +68,7 @@ def test_every_fault_from_outside_works_on_a_static_program(scratch_image: str, 
         await environment.start("n3")
 
     async def test() -> None:
+        assert environment.image_ids == [await image_id(DockerEngine(), StaticGossip.image)]
         await hear(environment, {"n1": "n2 n3", "n2": "n1 n3", "n3": "n1 n2"})
         await partitions_outlive_the_node()
         await it_can_be_paused_and_killed_then()

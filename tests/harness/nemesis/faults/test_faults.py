@@ -11,6 +11,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 from msgspec.structs import fields
 
+from splitbrain.harness.agent.measurements import ClockShift
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting
 from splitbrain.harness.nemesis import FAULTS
@@ -29,6 +30,7 @@ from support.synthetic_clusters import (
     random_views,
     requested,
     seeds,
+    with_nodes,
 )
 
 every_fault = pytest.mark.parametrize("fault", FAULTS.values(), ids=lambda fault: fault.name)
@@ -236,3 +238,10 @@ def test_a_fault_does_something_to_just_its_nodes(fault, kind):
 
 def _hashable(value):
     return tuple(value.values()) if isinstance(value, Mapping) else value
+
+
+@given(st.sampled_from(sorted(TARGET_WEIGHTS)), seeds)
+def test_a_clock_fault_passes_over_nodes_that_do_not_read_their_clocks(target, seed):
+    reader = msgspec.structs.replace(calm().nodes["n2"], measured=(ClockShift(0, time_ns=1),))
+    view = ClusterView(FIVE, with_nodes(calm(), {"n2": reader}))
+    assert injection(FAULTS["clock"], seed, view, target=target).nodes == ("n2",)
