@@ -73,7 +73,9 @@ class _WatchedFile:
         now = os.fstat(self.descriptor)
         is_read = bool(self.events & _ACCESS) or self.accessed_ns not in (None, now.st_atime_ns)  # as `mmap` does
         is_small = len(self.sample) < _MIN_COMPARED_SIZE and now.st_mtime_ns != self.modified_ns
-        return is_read and not is_small and self.events != _MODIFY | _CLOSE_WRITE | _ACCESS
+        is_preallocated = self.sample.endswith(b"\0")
+        is_rewritten = self.events == _MODIFY | _CLOSE_WRITE | _ACCESS and not is_preallocated
+        return is_read and not is_small and not is_rewritten
 
 
 class StrayData:

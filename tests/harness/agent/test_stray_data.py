@@ -24,12 +24,9 @@ def replace(path, _, is_starting):
 
 
 def preallocate(path, _, is_starting):
-    with open(os.open(path, os.O_RDWR | os.O_CREAT), "r+b", buffering=0) as file:
-        if is_starting:
-            file.truncate(SIZE)
-            file.read()
-        else:
-            file.write(RECORD)
+    with open(os.open(path, os.O_RDWR | os.O_CREAT), "r+b") as file:
+        file.truncate(SIZE) if is_starting else file.write(RECORD)
+    path.read_bytes()
 
 
 def build_mapping(flags):
@@ -51,7 +48,7 @@ def log(path, life, is_starting):
 
 
 def spool(path, _, is_starting):
-    path.write_bytes(RECORD)
+    path.write_bytes(RECORD * 1000)
     path.read_bytes()
 
 
