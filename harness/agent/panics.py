@@ -20,6 +20,8 @@ _MAX_MESSAGE_LENGTH = 500
 _COLOUR = r"\x1b\[[\d;]*m"
 _INDENTED = r"(?:[ \t].*\n)*+"
 _MESSAGE = r"(?:.*\n){1,30}?"
+_LONG_MESSAGE = rf"{_MESSAGE}[ \t].*\n\Z"
+"""More lines of a Python exception's message. They can be told from later output only if the last is indented."""
 _GO_STACK = r"[ \t].*|goroutine \d+ .*|\S+\(.*\)|created by .*|\.\.\..*|\w+ +0x[0-9a-f]+|-+|exit status \d+"
 _JVM_STACK = rf"{_MESSAGE}[ \t]+(?:at |\.\.\. ).*\n{_INDENTED}"
 _IGNORED_EXCEPTION = rf"^Exception ignored .*\nTraceback .*\n{_INDENTED}.*\n"
@@ -76,7 +78,7 @@ _RUNTIMES = (
     _Runtime(
         name="an uncaught Python exception",
         header=r"(?: +\+ Exception Group )?Traceback \(most recent call last\):$",
-        report=rf".*\n(?:[ \t].*\n)*?(?: +\| )?(?P<message>[\w.<>]+(?::.*)?)\n{_INDENTED}",
+        report=rf".*\n(?:[ \t].*\n)*?(?: +\| )?(?P<message>[\w.<>]+(?::.*)?)\n{_INDENTED}(?:{_LONG_MESSAGE})?",
         statuses=(1,),
         fatal_status=1,
         fatal_report=r'.*\n.*File ".*", line \d+, in (?:<module>|_run_module_as_main)$',

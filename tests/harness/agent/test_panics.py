@@ -16,6 +16,7 @@ from support.waiting import eventually
 
 REPORTS = {path.stem: path.read_text() for path in Path(__file__).with_name("reports").glob("*.txt")}
 REPORTS["python"] = 'Traceback (most recent call last):\n  File "kv.py", line 7, in handle\n    f()\nKeyError: 7\n'
+REPORTS["python-lines"] = REPORTS["python"] + "term\n  Field required\n\nindex\n  Field required\n"
 FATAL = [
     ("go-panic", 2, "Go", "nil pointer"),
     ("go-deadlock", 2, "Go", "deadlock"),
@@ -24,6 +25,7 @@ FATAL = [
     ("rust-thread", 1, "Rust", "index out of bounds"),
     ("jvm-exception", 1, "JVM", "IllegalStateException"),
     ("python", 1, "Python", "KeyError"),
+    ("python-lines", 1, "Python", "KeyError"),
 ]
 
 
