@@ -55,7 +55,7 @@ from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.checks import list_checks
 from splitbrain.harness.systems.client import Client, is_answer
 from splitbrain.harness.systems.cluster import Cluster
-from splitbrain.harness.systems.program import derive_version, find_programs, read_declared_version
+from splitbrain.harness.systems.program import SystemVersion, find_programs
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
@@ -89,11 +89,12 @@ class Session:
         self.directory = directory
         self.recorder = recorder
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
+        self._version = SystemVersion(test.system, system)
         self.observations = RunObservations(
             exit_policy=ExitPolicy.from_system(system),
             traces=directory.path if system.has_raft_traces else None,
             fatal_log_patterns=system.fatal_log_patterns,
-            system_version=read_declared_version(type(system)),
+            system_version=self._version.declared,
             custom_checks={
                 check.name: build_unknown_row(check.name, "the run did not get that far")
                 for check in list_checks(system)
@@ -195,7 +196,7 @@ class Session:
         if problem := await cluster.form(self.test.timeouts.startup_timeout):
             raise EnvironmentFailure(problem)
         self.observations.programs = programs = await find_programs(self.environment, self.system)
-        self.observations.system_version = derive_version(self.test.system, programs, self.environment.image_ids)
+        self.observations.system_version = self._version.describe(programs, self.environment.image_ids)
         if self._policy.watches_exits:
             self.environment.spawn(self._exit_watch.poll_forever())
         if self._policy.watches_machines:

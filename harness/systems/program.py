@@ -2,15 +2,19 @@
 
 The runs of a campaign differ in their addresses, paths, number of nodes, tuning and seed, and must have the same
 version. So the version never depends on the files of the run itself, but on those of a fixed, imaginary cluster.
+The adapter describes that cluster in a child process, because it may remember what it is asked.
 """
 
 from __future__ import annotations
 
+import os
 import re
+import selectors
+import signal
 import sys
 import tempfile
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from inspect import getfile
@@ -31,7 +35,7 @@ _DATA_SUFFIXES = (".cfg", ".cnf", ".conf", ".crt", ".env", ".ini", ".json", ".ke
 _CLUSTER_SIZES = (3, 5, 1)
 """The first size that the adapter accepts is used."""
 
-_QUERY_TIMEOUT_S = 10.0
+_QUERY_TIMEOUT_S, _INSPECTION_TIMEOUT_S = 10.0, 60.0
 
 
 class Program(msgspec.Struct, frozen=True):
@@ -91,31 +95,67 @@ def describe_programs(programs: Mapping[Node, Program]) -> list[str]:
     return [f"{program} on {', '.join(group)}" if len(nodes) > 1 else str(program) for program, group in nodes.items()]
 
 
-def read_declared_version(cls: type[System]) -> str:
-    """Return the adapter's attribute `version`; an empty string if it has none."""
-    version = getattr(cls, "version", None)
-    return version if isinstance(version, str) else ""
-
-
-def derive_version(name: str, programs: Mapping[Node, Program], image_ids: Sequence[str]) -> str:
-    """Return the version of the system with this name, given what its nodes run.
+class SystemVersion:
+    """The version of the system with this name. Create it before the nodes start, since it reads their programs.
 
     For a built-in system that is the version of its program. For an adapter without a `version`, it is that of its
     code, followed by `+` and a checksum of its programs and images if it has any.
     """
-    versions = sorted({program.version for program in programs.values()})
-    if name in SYSTEMS:
-        return " and ".join(versions)
-    cls = SYSTEMS.find(name)
-    if declared := read_declared_version(cls):
-        return declared
+
+    def __init__(self, name: str, system: System) -> None:
+        cls, version = type(system), getattr(type(system), "version", None)
+        self.declared = version if isinstance(version, str) else ""
+        self._code = "" if self.declared or name in SYSTEMS else SYSTEMS.version_of(name)
+        self._files, self._has_one_image = "", True
+        if self._code and (cls.files is not System.files or system.image):
+            with suppress(msgspec.DecodeError):  # the child died
+                answer = _call_in_child(lambda: msgspec.json.encode(_inspect_adapter(cls)))
+                self._files, self._has_one_image = msgspec.json.decode(answer, type=tuple[str, bool])
+
+    def describe(self, programs: Mapping[Node, Program], image_ids: Sequence[str]) -> str:
+        """Return the version, given what the nodes turned out to run."""
+        versions = sorted({program.version for program in programs.values()})
+        if not self._code:
+            return self.declared or " and ".join(versions)
+        # If the tuning chooses the image, a run knows the content of only one.
+        parts = [*versions, *filter(None, [self._files]), *(image_ids if self._has_one_image else ())]
+        return f"{self._code}+{_compute_checksum(parts)}" if parts else self._code
+
+
+def _compute_checksum(value: object) -> str:
+    return sha256(repr(value).encode()).hexdigest()[:8]
+
+
+def _call_in_child(function: Callable[[], bytes]) -> bytes:
+    """Return the function's short result, or nothing if it fails. Its effects on memory and its processes vanish."""
+    reader, writer = os.pipe()
+    if (pid := os.fork()) == 0:
+        try:
+            os.setsid()
+            for descriptor in (1, 2):
+                os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
+            os.write(writer, function())
+        finally:
+            os._exit(0)
+    os.close(writer)
+    try:
+        with selectors.DefaultSelector() as selector:
+            selector.register(reader, selectors.EVENT_READ)
+            return os.read(reader, 4096) if selector.select(_INSPECTION_TIMEOUT_S) else b""
+    finally:
+        os.close(reader)
+        for kill in (os.kill, os.killpg):
+            with suppress(ProcessLookupError):
+                kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+
+
+def _inspect_adapter(cls: type[System]) -> tuple[str, bool]:
+    """Return a checksum of the adapter's programs, if it has any, and whether its image is the same with any tuning."""
     # Whatever differs between two identical calls is random.
     files = set(_list_programs(cls)) & set(_list_programs(cls))
     images = {(system.image, system.upgrade_image) for system in _create_variants(cls)}
-    # If the tuning chooses the image, a run knows the content of only one.
-    parts = [*versions, *sorted(files), *(image_ids if len(images) < 2 else sorted(map(str, images)))]
-    checksum = sha256(repr(parts).encode()).hexdigest()[:8]
-    return f"{SYSTEMS.version_of(name)}+{checksum}" if parts else SYSTEMS.version_of(name)
+    return _compute_checksum(sorted(files)) if files else "", len(images) < 2
 
 
 def _create_variants(cls: type[System]) -> Iterator[System]:
@@ -127,8 +167,6 @@ def _create_variants(cls: type[System]) -> Iterator[System]:
 
 def _list_programs(cls: type[System]) -> Iterator[tuple[str, str]]:
     """Yield the name and the text of each program in the `files` of an imaginary cluster, without local paths."""
-    if cls.files is System.files:
-        return
     with tempfile.TemporaryDirectory(prefix="splitbrain-") as root:  # `files` might write to a node's directory
         paths = {root, str(Path.cwd()), str(Path(getfile(cls)).resolve().parent), sys.executable} - {"/"}
         local = "|".join(map(re.escape, sorted(paths, key=len, reverse=True)))

@@ -7,7 +7,8 @@ from itertools import count
 
 import pytest
 
-from splitbrain.harness.systems.program import Program, derive_version, describe_programs
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.program import Program, SystemVersion, describe_programs
 from support import SUPPORT
 from support.local_commands import run_command
 from support.single_server import SERVER
@@ -31,6 +32,10 @@ class Kv(splitbrain.System):
             "server.conf": TOKEN,
         }
 """
+
+
+def derive_version(name, programs, image_ids):
+    return SystemVersion(name, SYSTEMS.find(name)()).describe(programs, image_ids)
 
 
 @pytest.fixture
@@ -62,6 +67,12 @@ def test_the_adapter_each_of_its_programs_and_its_image_change_the_version(versi
 def test_an_image_that_the_tuning_chooses_does_not(version):
     adapter = f"{ADAPTER}    image = property(lambda self: self.tuning['engine'])\n"
     assert version(adapter, image_ids=["1"]) == version(adapter, image_ids=["2"])
+
+
+def test_an_adapter_that_remembers_its_nodes_does_not_learn_of_the_imaginary_ones(version, tmp_path):
+    adapter = ADAPTER.replace("        program = ", "        Kv.nodes = nodes\n        program = ")
+    assert "+" in version(adapter)
+    assert not hasattr(SYSTEMS.find(str(tmp_path / "0" / "kv.py")), "nodes")
 
 
 def test_a_declared_version_is_used_as_it_is(version):
