@@ -40,7 +40,7 @@ _SHARED = r"/(tmp|var(/tmp|/lib)?|home(/[^/]+)?|root|opt|srv|mnt|etc|usr(/local)
 
 _MAX_ENTRIES, _MAX_FILES, _SAMPLE_SIZE = 20_000, 64, 1 << 18
 _MIN_COMPARED_SIZE = 512
-"""Smaller files may be alike even if they were written afresh."""
+"""Smaller files may be alike even if they were written from scratch."""
 _ACCESS, _MODIFY, _CLOSE_WRITE = 0x1, 0x2, 0x8
 _EVENT = struct.Struct("=iI8x")  # the watch and the kind; events of files have no name
 _RESTART_TIMEOUT_S, _RESTART_POLL_S = 30.0, 0.001
@@ -93,7 +93,7 @@ class StrayData:
         self._watched: dict[int, _WatchedFile] = {}
         self._found: set[str] = set()
         self._root_device: int | None = None
-        """That of the node's own container, if it has one. Each start mounts it anew, so watches do not last."""
+        """That of the node's own container, if it has one. Each start mounts it again, so watches do not last."""
         self._root_resources = ExitStack()
         self._lock = threading.Lock()
         self._follower = ExitStack()
@@ -171,7 +171,7 @@ class StrayData:
                             self._found.add(self._watched.pop(watch).path)
 
     def _compare_contents(self) -> None:
-        """Judge the other files that are in use. They may have been preallocated, or started afresh."""
+        """Judge the other files that are in use. They may have been preallocated, or started from scratch."""
         mapped = self._list_mapped() if self._watched else ()
         for watch, file in list(self._watched.items()):
             if file.path in mapped or file.may_be_read():

@@ -1,6 +1,6 @@
 """Correct the waits and timers that are pending when a node's clock is set, as Linux does with its own clock.
 
-The kernel has their deadlines in true time. A waiting thread is made to repeat its call, which is then translated anew.
+The kernel has their deadlines in true time. A waiting thread is made to repeat its call, which is translated again.
 A timer can be set only by its own process, so one of its threads is held, and made to do that.
 
 No call is reported when a wait ends, or when a timer is closed or given a relative time. So a record here may be
@@ -139,7 +139,7 @@ def _repeat_wait(tracee: Tracee, record: _Record) -> None:
 def _reset_timer(tracee: Tracee, record: _Record, page: SharedPage) -> _Record | None:
     """Set the timer by the current clock and return its new record; None if it has expired or was set otherwise."""
     timer, flags = record.arguments[:2]
-    with tracee.borrowed():
+    with tracee.borrow_thread():
         call = partial(tracee.make_system_call, STUB_SYSCALL.start)
         buffer = tracee.get_registers().rsp - RED_ZONE_SIZE - _ITIMERSPEC.size
         before_ns = time.clock_gettime_ns(record.true.clock)

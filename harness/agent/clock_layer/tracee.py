@@ -166,7 +166,7 @@ class Tracee:
             self._request(_SET_SIGNAL_MASK, ctypes.sizeof(mask), ctypes.byref(mask))
 
     @contextmanager
-    def borrowed(self) -> Iterator[None]:
+    def borrow_thread(self) -> Iterator[None]:
         """Allow `make_system_call` in a thread that `hold_thread` has stopped."""
         with self.signals_blocked():
             saved = self.get_registers()
@@ -181,7 +181,7 @@ class Tracee:
     def make_system_call(self, instruction: int, number: int, *arguments: int) -> int:
         """Let the thread make a system call with the `syscall` instruction at an address. Raises OSError.
 
-        The thread must be `borrowed`, or at the end of another system call with its signals blocked.
+        The thread must be in `borrow_thread`, or at the end of another system call with its signals blocked.
         """
         saved = self.get_registers()
         registers = Registers.from_buffer_copy(saved)

@@ -185,7 +185,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         await self._call_roles("stop", node, containers.stop)
 
     async def kill_role(self, node: Node, role: str) -> bool:
-        await self.unexpected_exits(node)  # or one since the last poll would be taken for this kill
+        await self.unexpected_exits(node)  # or one since the last poll would count as this kill
         self._known_stopped.update(self._select_containers(node, role).values())
         return any((await self._call_roles("kill", node, containers.kill, role)).values())
 

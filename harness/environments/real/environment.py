@@ -81,7 +81,7 @@ _TRAFFIC_SAMPLE_S = 0.25
 """How long to watch traffic to find out which nodes communicate."""
 
 _LAST_PACKET_S = 0.1
-"""How long the harness's own requests for a status may go on sending packets, such as a delayed ACK."""
+"""How long the harness's own requests for a status may keep sending packets, such as a delayed ACK."""
 
 _TRACE_WAIT_S = 0.02
 """How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
