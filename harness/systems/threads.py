@@ -296,7 +296,7 @@ async def _await_safely(call: Callable[[], Awaitable[Any]]) -> Any:  # noqa: ANN
     """Await `call()` and return its result, converting exceptions such as `SystemExit` to ordinary ones."""
     try:
         return await call()
-    except (Exception, asyncio.CancelledError):
+    except (Exception, asyncio.CancelledError, GeneratorExit):  # the last if an abandoned call is garbage collected
         raise
     except BaseException as error:
         raise _to_ordinary_exception(error) from error
