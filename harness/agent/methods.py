@@ -43,7 +43,7 @@ from .network.shaping import Traffic
 from .processes.commands import NodeCommands
 from .processes.exec_supervisor import CommandResult
 from .processes.pid_file import Process
-from .processes.procfs import read_cpu_quota, read_process_state
+from .processes.procfs import are_stopped, read_cpu_quota, read_process_state
 from .processes.supervisor import read_log, shorten_log
 from .processes.systemd import open_node_process
 from .processes.tree import NodeProcess, RoleTrees
@@ -51,7 +51,7 @@ from .stray_data import StrayData
 
 _DEADLINE_S = 10.0
 _CHUNK_BYTES = 1 << 20
-_SAMPLES_PER_PERIOD = 25
+_SAMPLES_PER_PERIOD, _MAX_SAMPLED_PERIODS = 25, 4
 _QUEUE_COUNTS_FILE = "packets.json"
 _BASELINE_MEMORY_FILE = "memory.json"
 _LOG_FILE = "node.log"
@@ -422,7 +422,8 @@ class Agent:
     def _measure(self, filters: FilterCounts) -> Iterator[Measurement]:
         """Return the measurements that apply now. A later one replaces an earlier one of its kind."""
         if self._slow_process.state():
-            yield Slowdown(self._sample_stopped_share())
+            # On a busy machine, the process that stops the node may itself miss a period.
+            yield Slowdown(next(filter(None, (self._sample_stopped_share() for _ in range(_MAX_SAMPLED_PERIODS))), 0.0))
         if memory := self._memory_process.state():
             yield MemoryUse(self._measure_consumed_megabytes(memory.pid))
         if self._queue_process.state():
@@ -485,10 +486,10 @@ class Agent:
         return 0 if baseline_kilobytes is None else max(0, resident_kilobytes(pid) - baseline_kilobytes) / 1024
 
     def _sample_stopped_share(self) -> float:
-        """Sample the node's processes for one period, and return the fraction of samples in which all were stopped."""
+        """Sample the node's processes for one period, and return the fraction of samples in which they were stopped."""
         stopped, pids = 0, [state.pid for state in self._node.tree()]
         for _ in range(_SAMPLES_PER_PERIOD):
-            stopped += bool(pids) and all(state.code == "T" for state in filter(None, map(read_process_state, pids)))
+            stopped += are_stopped(filter(None, map(read_process_state, pids)))
             time.sleep(PERIOD_S / _SAMPLES_PER_PERIOD)
         return stopped / _SAMPLES_PER_PERIOD
 

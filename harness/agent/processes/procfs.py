@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from stat import S_IWUSR
@@ -40,6 +40,14 @@ def read_process_state(pid: int) -> ProcessState | None:
     # The command's name is in parentheses and may contain anything, so fields are counted after it.
     fields = stat.rpartition(")")[2].split()
     return ProcessState(pid, fields[0], int(fields[1]), int(fields[2]), int(fields[19]))
+
+
+def are_stopped(states: Iterable[ProcessState]) -> bool:
+    """Return whether a signal has stopped these processes, as far as it can.
+
+    One that waits for the disk stops only afterwards, and one that has exited stays until its stopped parent reaps it.
+    """
+    return {state.code for state in states} - {*"DZX"} == {"T"}
 
 
 def all_pids() -> list[int]:

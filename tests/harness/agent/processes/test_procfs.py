@@ -1,11 +1,13 @@
-"""CPU quotas in control groups of versions 1 and 2."""
+"""The states of processes, and CPU quotas in control groups of versions 1 and 2."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from splitbrain.harness.agent.measurements import CpuQuota
-from splitbrain.harness.agent.processes.procfs import read_cpu_quota
+from splitbrain.harness.agent.processes.procfs import ProcessState, are_stopped, read_cpu_quota
 
 
 def written(root: Path, files: dict[str, str]) -> Path:
@@ -34,3 +36,8 @@ def test_cgroups_version_2(tmp_path: Path) -> None:
 def test_there_is_no_quota_without_kernel_support(tmp_path: Path) -> None:
     assert read_cpu_quota(tmp_path) is None
     assert read_cpu_quota(written(tmp_path, {"cpu.stat": "usage_usec 800\n", "cpu.max": "max 100000\n"})) is None
+
+
+@pytest.mark.parametrize(("codes", "expected"), [("TT", True), ("TDZ", True), ("TS", False), ("D", False), ("", False)])
+def test_a_process_that_cannot_stop_yet_does_not_count_as_running(codes: str, expected: bool) -> None:
+    assert are_stopped(ProcessState(1, code, 0, 0, 0) for code in codes) == expected
