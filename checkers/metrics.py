@@ -6,6 +6,7 @@ An operation counts as *answered* if it ended `ok`, or is a compare-and-set that
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Annotated
 
 import msgspec
 from msgspec import UNSET
@@ -30,7 +31,7 @@ class Statistics(msgspec.Struct, frozen=True, kw_only=True):
 
     operations: int
     rate: float | None
-    availability: float | None
+    availability: Annotated[float, msgspec.Meta(ge=0, le=1)] | None
     p50_ms: float | None
     p95_ms: float | None
     p99_ms: float | None
