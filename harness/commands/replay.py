@@ -183,7 +183,7 @@ class Replay:
         causes = list_changed_versions(self.artefact.versions or {}, replayed.versions)
         # The versions of earlier releases lack the checksum of the program, at the end.
         if recorded is not None and not replayed.system_version.startswith(recorded.system_version):
-            causes.append("the adapter or its program has changed")
+            causes.append("the adapter has changed")
         if recorded is not None and recorded.is_repeatable is False:
             causes.append("the recorded run was unrepeatable")
         if replayed.is_repeatable is False:

@@ -10,7 +10,6 @@ from functools import partial
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
@@ -61,6 +60,8 @@ def run_test(
 
 
 def _run_again(test: Test, say: Say) -> Results:
+    from splitbrain.harness.environments.temporary import scratch_directory  # needs Linux, as simulated programs do
+
     say("the run failed; simulating it again to check that it repeats")
     with scratch_directory() as scratch:
         return run_test(test, RunDirectory(scratch, scratch), repeats_failure=False)

@@ -25,6 +25,7 @@ import msgspec
 
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.errors import needs_linux
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 
@@ -107,7 +108,7 @@ class SystemVersion:
         self.declared = version if isinstance(version, str) else ""
         self._code = "" if self.declared or name in SYSTEMS else SYSTEMS.version_of(name)
         self._files, self._has_one_image = "", True
-        if self._code and (cls.files is not System.files or system.image):
+        if self._code and (cls.files is not System.files or system.image) and not needs_linux():
             with suppress(msgspec.DecodeError):  # the child died
                 answer = _call_in_child(lambda: msgspec.json.encode(_inspect_adapter(cls)))
                 self._files, self._has_one_image = msgspec.json.decode(answer, type=tuple[str, bool])

@@ -217,7 +217,7 @@ def test_an_interrupt_at_any_wait_does_not_affect_the_next_run(tmp_path, monkeyp
 
 
 def test_looking_at_a_file_outside_the_nodes_does_not_change_its_time(tmp_path, monkeypatch):
-    monkeypatch.setattr(program_environment, "_MEMORY_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr(program_environment, "MEMORY_DIRECTORY", str(tmp_path))
     (own := tmp_path / "own").touch()
     before_ns = own.stat().st_mtime_ns
     assert Simulated(tmp_path / "run", f"import os; print(os.path.exists('{own}'))").lines() == ["True"]
