@@ -24,7 +24,7 @@ from splitbrain.harness.checks.exits import Exit, find_unexplained_exits, follow
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
-from splitbrain.harness.checks.observations import Round, RunObservations
+from splitbrain.harness.checks.observations import PointRow, Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
 from splitbrain.harness.environments import ENVIRONMENTS
@@ -55,6 +55,7 @@ class Results(msgspec.Struct, frozen=True):
     in the history, in seconds, at which `--fail-fast` saw a violation. For simulated programs, `versions` are those of
     Python and the libraries, and a failure `is_repeatable` if a second run had the same digest. `layers` are those
     that the faults need and the environment has, even if this machine lacks them. A gate requires their faults.
+    `points` are the crash points of a run with the disk layer. `profile` is that of the seed, with `--nemesis explore`.
     """
 
     verdict: Verdict
@@ -83,6 +84,8 @@ class Results(msgspec.Struct, frozen=True):
     ended_early: float | UnsetType = UNSET
     versions: Mapping[str, str] | UnsetType = UNSET
     is_repeatable: bool | UnsetType = UNSET
+    points: Sequence[PointRow] | UnsetType = UNSET
+    profile: str | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:

@@ -15,6 +15,7 @@ from splitbrain.harness.environments.base import Node, Origin, OutputRange
 from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.systems.program import Program
+from splitbrain.harness.untrusted import Count
 
 
 class Round(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -27,6 +28,14 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
     end: Second
     nodes: tuple[Node, ...] = ()
     problem: str | None = None
+
+
+class PointRow(msgspec.Struct, frozen=True):
+    """A crash point, how often the nodes came to it, and how often a fault was injected while one was held there."""
+
+    point: str
+    seen: Count
+    hit: Count = 0
 
 
 class RunObservations(msgspec.Struct):

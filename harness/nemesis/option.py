@@ -20,6 +20,7 @@ from splitbrain.harness.systems.faults import FAULT_NAME, list_custom_faults
 
 ALL = "all"
 NONE = "none"
+EXPLORE = "explore"
 DEFAULT = "partition,clock,kill,pause"
 """The faults of a run without `--nemesis`, as far as they are possible and need no layer."""
 _INTERVAL = "interval"
@@ -98,6 +99,11 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     if problems:
         raise UsageError("; ".join(problems))
     return tuple(specs)
+
+
+def is_exploring(text: str | None) -> bool:
+    """Return whether this value of `--nemesis` has the item `explore`."""
+    return any(item.strip().partition(":")[0] == EXPLORE for item in _split(text or "", ","))
 
 
 def list_alternatives(specs: Sequence[NemesisSpec]) -> list[NemesisSpec]:
