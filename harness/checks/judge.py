@@ -56,6 +56,7 @@ class Results(msgspec.Struct, frozen=True):
     Python and the libraries, and a failure `is_repeatable` if a second run had the same digest. `layers` are those
     that the faults need and the environment has, even if this machine lacks them. A gate requires their faults.
     `points` are the crash points of a run with the disk layer. `profile` is that of the seed, with `--nemesis explore`.
+    `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     """
 
     verdict: Verdict
@@ -86,6 +87,9 @@ class Results(msgspec.Struct, frozen=True):
     is_repeatable: bool | UnsetType = UNSET
     points: Sequence[PointRow] | UnsetType = UNSET
     profile: str | UnsetType = UNSET
+    failovers: int | UnsetType = UNSET
+    expects_failover: bool = False
+    warnings: Mapping[str, str] = {}
 
     @property
     def failed_checks(self) -> dict[str, Check]:

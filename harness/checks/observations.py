@@ -14,6 +14,7 @@ from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.environments.base import Node, Origin, OutputRange
 from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.systems.client import Blocking
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.program import Program
 from splitbrain.harness.untrusted import Count
 
@@ -49,6 +50,7 @@ class RunObservations(msgspec.Struct):
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `interference`: what another process did to the nodes.
     - `recovery_obstacle`: a side effect of the faults that may explain a failure to recover.
+    - `leadership`: the changes of leader; None if the cluster did not form.
     - `blocking`: the client methods that blocked their event loop.
     - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
     - `traces`: the directory of the Raft traces; None if the system writes none.
@@ -73,6 +75,7 @@ class RunObservations(msgspec.Struct):
     skipped: Mapping[str, str] = {}
     interference: str | None = None
     recovery_obstacle: str | None = None
+    leadership: Leadership | None = None
     blocking: Blocking = Blocking()
     digest: str | None = None
     origin: Origin | None = None

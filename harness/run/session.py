@@ -195,6 +195,7 @@ class Session:
             self.observations.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
         if problem := await cluster.form(self.test.timeouts.startup_timeout):
             raise EnvironmentFailure(problem)
+        self.observations.leadership = cluster.leadership
         self.observations.programs = programs = await find_programs(self.environment, self.system)
         self.observations.system_version = self._version.describe(programs, self.environment.image_ids)
         if self._policy.watches_exits:

@@ -11,6 +11,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.timeouts import describe_setting
 
 _POLL_S = 0.1
@@ -68,6 +69,7 @@ class Cluster(msgspec.Struct):
 
     environment: Environment
     system: System
+    leadership: Leadership = msgspec.field(default_factory=Leadership)
     _is_quiet: bool = False
 
     async def find_nodes_with_clients(self) -> frozenset[Node]:
@@ -94,7 +96,9 @@ class Cluster(msgspec.Struct):
         while self._is_quiet:
             await self.environment.sleep(_POLL_S)
         answers = await self.environment.on_all(self.environment.nodes if nodes is None else nodes, ask)
-        return {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
+        statuses = {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
+        self.leadership.observe(statuses)
+        return statuses
 
     async def observe(self, asked: Sequence[Node] | None = None) -> ClusterObservation:
         """Return an observation of all nodes, with the status of those in `asked` (all by default) that are running.
@@ -149,6 +153,7 @@ class Cluster(msgspec.Struct):
 
     async def _check_health(self) -> str | None:
         """Query all nodes once, and return why the cluster is not healthy, or None if it is."""
+        self.leadership = Leadership()  # while a cluster forms, every node may lead for a moment
         return self.system.problem(self.environment.nodes, await self.statuses())
 
     async def wait_healthy(self, limit_s: float) -> Problem | None:
