@@ -52,6 +52,7 @@ class Galera(System):
     settings = {"reads": ["strict", "weak"]}
     packages = ["mariadb-server", "galera-4", "rsync"]
     port = 3306
+    exclude_faults = ["kill"]  # after the loss of a quorum, Galera waits for an operator
     checks = [ReplicasAgree]
     fatal_log_patterns = ["Reversing history"]  # the node has applied a write that the cluster has lost
     operation_timeout_s = 2

@@ -10,6 +10,7 @@ from splitbrain import System
 class HttpRegister(System):
     about = "registers over HTTP with a primary and replicas"
     settings = {"reads": ["local", "primary"]}
+    exclude_faults = ["kill"]  # the registers are only in memory
 
     def files(self, node, nodes):
         return {"server.py": Path(__file__).with_name("server.py").read_text()}

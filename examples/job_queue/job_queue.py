@@ -14,6 +14,7 @@ class JobQueue(System):
     about = "a queue of jobs over HTTP on a single node"
     workloads = ["total-queue", "queue"]
     settings = {"log": ["everything", "jobs"]}
+    exclude_faults = ["disk"]  # the server cannot read a log whose last line is torn
     definite = (ConnectionRefusedError,)  # a client connects before it sends anything
 
     def files(self, node, nodes):

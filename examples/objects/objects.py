@@ -11,6 +11,7 @@ class Objects(System):
     about = "sets, queues, counters, locks, logs and a bank in one process"
     workloads = ["register", "set", "set-full", "queue", "total-queue", "counter", "unique-ids", "lock", "bank", "log"]
     settings = {"bugs": ["no", "yes"]}
+    exclude_faults = ["kill"]  # the objects are only in memory
 
     def files(self, node, nodes):
         return {"server.py": Path(__file__).with_name("server.py").read_text()}

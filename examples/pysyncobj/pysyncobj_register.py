@@ -18,6 +18,8 @@ class PySyncObj(System):
     followers_may_read = False
     versions = "counted"
     settings = {"entries": ["5000", "10", "3"]}
+    stress_settings = {"entries": ["10", "3"]}
+    exclude_faults = ["disk"]  # PySyncObj does not sync its snapshots or its term
 
     def files(self, node, nodes):
         return {"server.py": Path(__file__).with_name("server.py").read_text()}

@@ -7,6 +7,7 @@ class RunningRedis(System):
     about = "a Redis primary with replicas that is already running"
     port = 6379
     has_leader = True
+    has_failover = False
 
     def status(self, node, nodes):
         RedisClient(node).close()

@@ -1,6 +1,6 @@
 """The checks that an adapter declares, and their validation: `checks`, `expected_exits` and `fatal_log_patterns`.
 
-`harness.checks` runs them.
+`harness.checks` runs them. `stress_settings` is validated here too.
 """
 
 from __future__ import annotations
@@ -164,6 +164,18 @@ def validate_log_patterns(system: str, patterns: object, logs: Sequence[str]) ->
             raise UsageError(f"{where}: {short(repr(pattern))} is not a regular expression: {error}") from None
         if matches_empty_line:
             raise UsageError(f"{where}: {short(repr(pattern))} matches even an empty line; make it more specific")
+
+
+def validate_stress_settings(system: str, stress: object, settings: Mapping[str, Sequence[str]]) -> None:
+    """Raise `UsageError` unless `stress` maps names of `settings` to lists of some of their values."""
+    where = f"--system {system}: stress_settings"
+    if not isinstance(stress, Mapping):
+        raise UsageError(f'{where} must be a dict such as {{"entries": ["10", "3"]}}, not {short(repr(stress))}')
+    for name, values in stress.items():
+        if name not in settings:
+            raise UsageError(f"{where}: {short(repr(name))} is not in `settings`; declare it there too")
+        if not (isinstance(values, list | tuple) and values and all(value in settings[name] for value in values)):
+            raise UsageError(f"{where}[{name!r}] must list some of {list(settings[name])}, not {short(repr(values))}")
 
 
 class HasCaveats(ABC):

@@ -21,6 +21,8 @@ from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
+_FREQUENT_SNAPSHOTS = ("--snapshot-count=50", "--max-snapshots=2", "--max-wals=2")
+_FAST_ELECTIONS = ("--heartbeat-interval=50", "--election-timeout=500")  # half the defaults
 
 T = TypeVar("T")
 
@@ -43,7 +45,10 @@ class Etcd(InstalledSystem):
         "reads": ("linearizable", "serializable"),
         "isolation": tuple(_ISOLATION_LEVELS),
         "sync": ("yes", "no"),
+        "snapshots": ("rare", "frequent"),
+        "elections": ("slow", "fast"),
     }
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"snapshots": ("frequent",), "elections": ("slow", "fast")}
     program_name = "etcd"
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
@@ -61,6 +66,8 @@ class Etcd(InstalledSystem):
             *("--listen-client-urls", clients, "--advertise-client-urls", clients),
             *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
             *(["--unsafe-no-fsync"] if self.tuning.get("sync") == "no" else []),
+            *(_FREQUENT_SNAPSHOTS if self.tuning.get("snapshots") == "frequent" else ()),
+            *(_FAST_ELECTIONS if self.tuning.get("elections") == "fast" else ()),
         ]
 
     def variables(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:

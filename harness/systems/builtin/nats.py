@@ -3,6 +3,8 @@
 For the workload `log` there is a plain stream instead. Each log is a subject, and offsets are sequence numbers.
 
 The leader of the bucket or stream serves reads. With `reads=direct`, any replica may serve them, and may be stale.
+
+NATS 2.9 acknowledges a write before it syncs it, so by design a power failure loses writes.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ import asyncio
 import math
 import socket
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.request import ProxyHandler, build_opener
 
 from msgspec import Struct, json
@@ -38,12 +40,28 @@ better to give up early and try another.
 _BUCKET = "registers"
 _STREAM, _SUBJECT_PREFIX = f"KV_{_BUCKET}", f"$KV.{_BUCKET}."
 _LOG_STREAM, _LOG_PREFIX = "logs", "logs."
+_LOG_CONFIG: Mapping[str, Any] = {"name": _LOG_STREAM, "subjects": [f"{_LOG_PREFIX}*"]}
+_BUCKET_CONFIG: Mapping[str, Any] = {
+    "name": _STREAM,
+    "subjects": [f"{_SUBJECT_PREFIX}>"],
+    "max_msgs_per_subject": 1,
+    "discard": "new",
+    "allow_rollup_hdrs": True,
+    "deny_delete": True,
+}
+"""The stream that `create_key_value` would create. That method cannot set `max_msgs`."""
 _MAX_POLLED_RECORDS = 16
 """Each takes a request, and a poll must end within the timeout of an operation."""
 _NO_MESSAGE_FOUND = 10037
 """JetStream's error code for a key that was never written. Others, such as "stream not found", have status 404 too."""
 _MAX_REPLICAS = 5
 """JetStream's limit."""
+_SMALL_BLOCKS = {"max_msgs": 2**62, "max_msg_size": 2**20 - 2}
+"""Limits that are never reached, and give a stream the smallest block files, of 32 kB.
+
+NATS has no setting for the size of a block. It takes a quarter of the stream's capacity, so an ordinary limit would
+have the stream refuse writes after 128 kB. With these limits, the capacity that it computes wraps around to 0.
+"""
 
 _CONFIGURATION = """
 server_name: {node.name}
@@ -61,7 +79,13 @@ class Nats(InstalledSystem):
 
     about = "buckets and streams of NATS JetStream"
     workloads: ClassVar[Sequence[str]] = ("register", "cas-register", *cas_objects.WORKLOADS)
-    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("leader", "direct")}
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {
+        "reads": ("leader", "direct"),
+        "blocks": ("large", "small"),
+        "padding": ("0", "300", "1000"),  # spaces after each value, which fill the blocks sooner
+    }
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"blocks": ("small",), "padding": ("300", "1000")}
+    exclude_faults = ("disk",)
     program_name = "nats-server"
     packages: ClassVar[Sequence[str]] = ("nats-server",)
     libraries: ClassVar[Sequence[str]] = ("nats",)
@@ -84,7 +108,8 @@ class Nats(InstalledSystem):
     def form(self, nodes: Sequence[NodeLocation]) -> None:
         """Create the one stream that the workload needs, so that faults that target the leader hit its leader."""
         is_direct, has_logs = self.tuning["reads"] == "direct", "poll" in self.workload_calls
-        asyncio.run(_create_stream(nodes, choose_socket_timeout_s(self), direct=is_direct, has_logs=has_logs))
+        limits = _SMALL_BLOCKS if self.tuning.get("blocks") == "small" else {}
+        asyncio.run(_create_stream(nodes, choose_socket_timeout_s(self), limits, direct=is_direct, has_logs=has_logs))
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
         """Return the stream's leader as this node knows it, and the last sequence number that the node has."""
@@ -103,7 +128,8 @@ class Nats(InstalledSystem):
         return str(json.decode(greeting.removeprefix(b"INFO"))["version"])
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NatsClient:
-        return NatsClient(node, direct=self.tuning["reads"] == "direct", timeout_s=choose_socket_timeout_s(self))
+        is_direct, padding = self.tuning["reads"] == "direct", int(self.tuning.get("padding", 0))
+        return NatsClient(node, direct=is_direct, timeout_s=choose_socket_timeout_s(self), padding=padding)
 
 
 _OPENER = build_opener(ProxyHandler({}))
@@ -125,18 +151,14 @@ async def _connect(node: NodeLocation, timeout_s: float) -> Connection:
     return await nats.connect(address, connect_timeout=math.ceil(timeout_s), allow_reconnect=False, error_cb=ignore)
 
 
-async def _create_stream(nodes: Sequence[NodeLocation], timeout_s: float, *, direct: bool, has_logs: bool) -> None:
+async def _create_stream(
+    nodes: Sequence[NodeLocation], timeout_s: float, limits: Mapping[str, int], *, direct: bool, has_logs: bool
+) -> None:
     """Create the stream of logs or the key-value bucket, with a replica on every node. `direct` enables direct gets."""
-    from nats.js.api import KeyValueConfig
-
+    config = {**(_LOG_CONFIG if has_logs else _BUCKET_CONFIG), **limits}
     connection = await _connect(nodes[0], timeout_s)
     try:
-        stream = connection.jetstream(timeout=timeout_s)
-        if has_logs:
-            subjects = [f"{_LOG_PREFIX}*"]
-            await stream.add_stream(name=_LOG_STREAM, subjects=subjects, num_replicas=len(nodes), allow_direct=direct)
-        else:
-            await stream.create_key_value(KeyValueConfig(_BUCKET, replicas=len(nodes), direct=direct))
+        await connection.jetstream(timeout=timeout_s).add_stream(num_replicas=len(nodes), allow_direct=direct, **config)
     finally:
         await connection.close()
 
@@ -144,8 +166,11 @@ async def _create_stream(nodes: Sequence[NodeLocation], timeout_s: float, *, dir
 class NatsClient:
     """A client of one node, which hands requests on to the leader."""
 
-    def __init__(self, node: NodeLocation, *, direct: bool, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
+    def __init__(
+        self, node: NodeLocation, *, direct: bool, timeout_s: float = SOCKET_TIMEOUT_S, padding: int = 0
+    ) -> None:
         self._node = node
+        self._padding = b" " * padding
         self._timeout_s = timeout_s
         self._direct = direct
         self._connection: Connection | None = None
@@ -156,7 +181,7 @@ class NatsClient:
         return decode_stored((await self._find(key))[0])
 
     async def write(self, key: object, value: object) -> None:
-        await (await self._open_bucket()).put(str(key), json.encode(value))
+        await (await self._open_bucket()).put(str(key), json.encode(value) + self._padding)
 
     async def cas(self, key: object, old: object, new: object) -> Mismatch | bool:
         """Return True once `old` is replaced, or a `Mismatch`. Raises `Definite` after too many conflicts."""
@@ -165,10 +190,10 @@ class NatsClient:
         bucket = await self._open_bucket()
         for _ in range(cas_objects.MAX_CAS_ATTEMPTS):
             raw, revision = await self._find(key)
-            if raw != json.encode(old):
+            if raw.removesuffix(self._padding) != json.encode(old):
                 return Mismatch(decode_stored(raw))
             try:
-                await bucket.update(str(key), json.encode(new), last=revision)
+                await bucket.update(str(key), json.encode(new) + self._padding, last=revision)
             except KeyWrongLastSequenceError:
                 continue
             return True
@@ -176,7 +201,7 @@ class NatsClient:
 
     async def append(self, key: object, value: object) -> int:
         """Publish the value to the log's subject, and return its sequence number in the stream."""
-        return (await (await self._open()).publish(f"{_LOG_PREFIX}{key}", json.encode(value))).seq
+        return (await (await self._open()).publish(f"{_LOG_PREFIX}{key}", json.encode(value) + self._padding)).seq
 
     async def poll(self, key: object, offset: int) -> list[tuple[int, object]]:
         """Return the log's next few messages from that sequence number on, each with its own."""

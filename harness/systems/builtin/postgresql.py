@@ -40,7 +40,7 @@ server=$(command -v postgres || printf '%s\\n' /usr/lib/postgresql/*/bin/postgre
 PATH=$(dirname "$(readlink -f "$server")"):$PATH
 major=$("$server" --version | sed -E 's/[^0-9]*([0-9]+).*/\\1/')
 [ "$major" -ge 12 ] || { echo "$server is PostgreSQL $major: put version 12 or later first on PATH"; exit 1; }
-[ "$major" = 12 ] && keep=wal_keep_segments=64 || keep=wal_keep_size=1GB
+[ "$major" = 12 ] && keep=wal_keep_segments=$((1024 / SEGMENT_MB)) || keep=wal_keep_size=1GB
 # PostgreSQL refuses to run as root. Where the kernel allows that, we become another user in a namespace of our own.
 # It must be one with an account, since initdb looks up its name.
 become="unshare --user --ipc --map-user=$(id -u postgres 2>/dev/null || id -u nobody)"
@@ -53,16 +53,20 @@ if [ ! -e data/PG_VERSION ]; then
     chmod 700 data
     COPY
 fi
-# A power failure during a start can leave an empty lock file, which PostgreSQL asks its operator to remove.
-[ -s data/postmaster.pid ] || rm -f data/postmaster.pid
+[ "$1" != setup ] || exit 0
+# A power failure during a start can leave a lock file without a PID, which PostgreSQL asks its operator to remove.
+grep -qs '^[1-9]' data/postmaster.pid || rm -f data/postmaster.pid
 exec $become "$server" -D data -p PORT -h '*' -k '' -c dynamic_shared_memory_type=mmap -c $keep OPTIONS
 """
 
-_INITIALIZE = """$become initdb -D data -U postgres --locale=C --no-sync
+_INITIALIZE = """$become initdb -D data -U postgres --locale=C --wal-segsize=SEGMENT_MB --no-sync
     echo 'host all,replication all all trust' >>data/pg_hba.conf"""
 
 _COPY = """copy="$become pg_basebackup -D data -U postgres -h {0.address} -p {0.port} -c fast -R --no-sync"
     until $copy; do sleep 0.1; done"""
+
+_FREQUENT_CHECKPOINTS = "-c archive_timeout=2 -c min_wal_size=2MB -c max_wal_size=2MB -c checkpoint_warning=0"
+"""`checkpoint_timeout` is at least 30 s. So begin a new segment of 1 MB every 2 s, and let each cause a checkpoint."""
 
 
 class PostgresError(Exception):
@@ -84,10 +88,13 @@ class PostgreSQL(InstalledSystem):
         "reads": ("primary", "standby"),
         "isolation": tuple(_ISOLATION_LEVELS),
         "sync": ("yes", "no"),
+        "checkpoints": ("rare", "frequent"),
     }
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"checkpoints": ("frequent",)}
     program_name = "postgres"
     packages: ClassVar[Sequence[str]] = ("postgresql",)
     has_leader = True
+    has_failover = False
     definite = (PostgresError, ConnectionRefusedError)
 
     @classmethod
@@ -96,8 +103,14 @@ class PostgreSQL(InstalledSystem):
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         copy = _INITIALIZE if node == nodes[0] else _COPY.format(nodes[0])
-        options = "-c synchronous_commit=off" if self.tuning.get("sync") == "no" else ""
-        return {"start.sh": _START.replace("COPY", copy).replace("PORT", str(node.port)).replace("OPTIONS", options)}
+        segment_mb, options = (1, _FREQUENT_CHECKPOINTS) if self.tuning.get("checkpoints") == "frequent" else (16, "")
+        options += " -c synchronous_commit=off" if self.tuning.get("sync") == "no" else ""
+        script = _START.replace("COPY", copy).replace("PORT", str(node.port)).replace("OPTIONS", options)
+        return {"start.sh": script.replace("SEGMENT_MB", str(segment_mb))}
+
+    def setup_commands(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[list[str]]:
+        """Create or copy the database. Neither `initdb` nor `pg_basebackup` is meant to survive a crash."""
+        return [["sh", "start.sh", "setup"]]
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         return ["sh", "start.sh"]

@@ -54,18 +54,26 @@ class Redis(InstalledSystem):
         "reads": ("primary", "replica"),
         "failover": ("no", "sentinel"),
         "sync": ("yes", "no"),
+        "rewrites": ("rare", "frequent"),
     }
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"rewrites": ("frequent",)}
     program_name = "redis-server"
     packages: ClassVar[Sequence[str]] = ("redis-server",)
     has_leader = True
+    has_failover = False
     election = b"MASTER MODE enabled"
     definite = (RedisError, ConnectionRefusedError)
+
+    def __init__(self, **options: Any) -> None:  # noqa: ANN401 - those of `System`
+        super().__init__(**options)
+        self.has_failover |= self.tuning.get("failover") == "sentinel"
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         first = nodes[0]
         appendfsync = "everysec" if self.tuning.get("sync") == "no" else "always"
         lines = [f"port {node.port}", "bind *", "protected-mode no"]
         lines += ["dir data", "appendonly yes", f"appendfsync {appendfsync}"]
+        lines += ["auto-aof-rewrite-min-size 2kb"] if self.tuning.get("rewrites") == "frequent" else []
         lines += ["repl-diskless-sync-delay 0"]  # else a primary waits for 5 s before it copies itself to a replica
         lines += [] if node == first else [f"replicaof {first.address} {first.port}"]
         sentinel = _SENTINEL.format(node=node, first=first, quorum=len(nodes) // 2 + 1)

@@ -39,6 +39,9 @@ admin.enableServer=false
 
 _JARS = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
 
+_FREQUENT_SNAPSHOTS = ("-Dzookeeper.snapCount=50", "-Dzookeeper.preAllocSize=16")
+"""Each snapshot begins a new log file, which by default takes 64 MB instead of 16 kB."""
+
 
 class ZooKeeper(InstalledSystem):
     """The system `zookeeper`. A local read is answered by the server itself, which may be behind."""
@@ -46,7 +49,12 @@ class ZooKeeper(InstalledSystem):
     about = "the coordination service of Kafka, HBase and others"
     workloads: ClassVar[Sequence[str]] = ("cas-register", "register", *cas_objects.WORKLOADS)
     versions = COUNTED
-    settings: ClassVar[Mapping[str, Sequence[str]]] = {"reads": ("sync", "local"), "rejoin": ("diff", "snapshot")}
+    settings: ClassVar[Mapping[str, Sequence[str]]] = {
+        "reads": ("sync", "local"),
+        "rejoin": ("diff", "snapshot"),
+        "snapshots": ("rare", "frequent"),
+    }
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"snapshots": ("frequent",)}
     program_name = "zookeeper.jar"
     packages: ClassVar[Sequence[str]] = ("zookeeper",)
     libraries: ClassVar[Sequence[str]] = ("kazoo",)
@@ -67,6 +75,7 @@ class ZooKeeper(InstalledSystem):
             "java",
             *fast_start,
             *rejoin,
+            *(_FREQUENT_SNAPSHOTS if self.tuning.get("snapshots") == "frequent" else ()),
             "-cp",
             _JARS,
             "org.apache.zookeeper.server.quorum.QuorumPeerMain",

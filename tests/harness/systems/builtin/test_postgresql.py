@@ -49,7 +49,7 @@ def test_a_server_that_is_too_old_is_not_started(tmp_path):
     assert str(tmp_path / "postgres") in failure.value.output
 
 
-@pytest.mark.parametrize(("content", "is_kept"), [("", False), ("123\n", True)])
+@pytest.mark.parametrize(("content", "is_kept"), [("", False), ("\0\0\0", False), ("123\n", True)])
 def test_only_a_lock_file_that_lost_its_content_is_removed(tmp_path, content, is_kept):
     lock_file = tmp_path / "data" / "postmaster.pid"
     lock_file.parent.mkdir()
