@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.harness.campaign.create import resolve_defaults, validate_cells
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.schema import Plan
-from splitbrain.harness.options import MIXED_RATES
+from splitbrain.harness.options import MIXED, MIXED_RATES, Options
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
@@ -91,7 +91,7 @@ def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstim
     overhead_s = _GUESSED_OVERHEAD_S + startup_s + recovery_s
     guess = limit / _GUESSED_SIM_SPEED + 1.0 if cell.env == "sim" else limit + overhead_s
     if is_simulated_program(SYSTEMS.find(cell.system), cell.env):
-        rate = cell.rate if isinstance(cell.rate, int | float) else fmean(MIXED_RATES)
+        rate = fmean(MIXED_RATES) if cell.rate == MIXED else float(cell.rate or Options().rate)
         guess = (
             _GUESSED_PROGRAM_STARTUP_S
             + limit / _GUESSED_PROGRAM_SPEED

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.campaign.coverage import SystemCoverage, measure_coverage
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
 from splitbrain.harness.untrusted import Count, Integer
@@ -35,7 +36,7 @@ class Summary(msgspec.Struct, frozen=True):
     """The result of a campaign, as in `summary.json`. `runs` has fewer than `planned` if a budget ended the campaign.
 
     `missing` lists the runs that are absent, unreadable or contradictory; with any of them the verdict is not valid.
-    `tested` names the systems.
+    `tested` names the systems, and `coverage` says what the runs exercised in each.
     """
 
     campaign: str
@@ -45,6 +46,7 @@ class Summary(msgspec.Struct, frozen=True):
     runs: Sequence[RunSummary]
     missing: Sequence[str] = ()
     tested: Sequence[str] = ()
+    coverage: Mapping[str, SystemCoverage] = {}
 
 
 def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], missing: Sequence[str]) -> Summary:
@@ -74,4 +76,5 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
         ],
         missing=list(missing),
         tested=list(dict.fromkeys(row.cell.tested for row in rows)),
+        coverage=measure_coverage(rows),
     )

@@ -4,37 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from msgspec import UNSET
-from msgspec.structs import replace
+import msgspec
 
-from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.checks.observations import PointRow, RunObservations
-from splitbrain.harness.systems.base import System
-from splitbrain.harness.test import Test
-
-_MIN_NODES_FOR_FAILOVER = 3
-_PROFILES_AIMED_AT_LEADER = ("elections", "mix")
+from splitbrain.harness.untrusted import Count
 
 
-def add_coverage(results: Results, test: Test, system: System, observations: RunObservations) -> Results:
-    """Return the results with the number of failovers and the warnings. A cluster that never formed has neither."""
-    if observations.leadership is None:
-        return results
-    failovers = observations.leadership.failovers
-    expects_failover = system.has_leader and system.has_failover and len(test.nodes) >= _MIN_NODES_FOR_FAILOVER
-    is_aimed = bool(test.nemesis) and results.profile in (UNSET, *_PROFILES_AIMED_AT_LEADER)
-    warnings = list_warnings(
-        lacks_failover=expects_failover and is_aimed and not failovers,
-        has_explored=results.profile is not UNSET,
-        points=None if results.points is UNSET else results.points,
-    )
-    is_cut_short = observations.failure is not None or observations.ended_early_ns is not None
-    return replace(
-        results,
-        failovers=failovers if system.has_leader else UNSET,
-        expects_failover=expects_failover,
-        warnings={} if is_cut_short else warnings,
-    )
+class PointRow(msgspec.Struct, frozen=True):
+    """A crash point, how often the nodes came to it, and how often a fault was injected while one was held there."""
+
+    point: str
+    seen: Count
+    hit: Count = 0
 
 
 def list_warnings(lacks_failover: bool, has_explored: bool, points: Sequence[PointRow] | None) -> dict[str, str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.exercised import PointRow as PointRow
 from splitbrain.harness.checks.exits import Exit, ExitPolicy
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
@@ -16,7 +17,6 @@ from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.program import Program
-from splitbrain.harness.untrusted import Count
 
 
 class Round(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -29,14 +29,6 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
     end: Second
     nodes: tuple[Node, ...] = ()
     problem: str | None = None
-
-
-class PointRow(msgspec.Struct, frozen=True):
-    """A crash point, how often the nodes came to it, and how often a fault was injected while one was held there."""
-
-    point: str
-    seen: Count
-    hit: Count = 0
 
 
 class RunObservations(msgspec.Struct):

@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 REPORTS = {"junit": "junit.xml", "json": "gate.json", "markdown": "gate.md", "images": "failure-1.png"}
 
 _RATE_OPTIONS = ("max_rate", "confidence", "max_unknown", "max_inconclusive")
-_COVERAGE_OPTIONS = ("faults", "operations", "leader_changes", "minority_leader_cuts", "majority_leader_cuts")
+_COVERAGE_OPTIONS = (
+    *("faults", "operations", "leader_changes", "minority_leader_cuts", "majority_leader_cuts"),
+    *("failovers", "points_hit", "renames_and_deletions"),
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,12 +59,19 @@ class GateOptions:
         ),
     ] = None
     operations: Annotated[int | None, Flag(help="The minimum number of operations that got a reply.")] = None
-    leader_changes: Annotated[int | None, Flag(help="The minimum number of leader changes.")] = None
+    leader_changes: Annotated[
+        int | None, Flag(help="The minimum number of elections won, including the first of each run.")
+    ] = None
     minority_leader_cuts: Annotated[
         int | None, Flag(help="The minimum number of partitions that cut the leader off from the majority.")
     ] = None
     majority_leader_cuts: Annotated[
         int | None, Flag(help="The minimum number of partitions that leave the leader with a majority.")
+    ] = None
+    failovers: Annotated[int | None, Flag(help="How often another node must have taken over as the leader.")] = None
+    points_hit: Annotated[int | None, Flag(help="The minimum number of distinct crash points that were hit.")] = None
+    renames_and_deletions: Annotated[
+        int | None, Flag(help="The minimum number of distinct crash points seen that rename or delete a file.")
     ] = None
     threshold: Annotated[
         list[str] | None, Flag(help="A performance limit to meet, such as p99<500ms for latency; repeatable.")

@@ -7,8 +7,10 @@ from datetime import datetime
 from pathlib import Path
 
 from splitbrain.checkers.models import name_promise
+from splitbrain.harness.campaign.coverage import sum_points
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
+from splitbrain.harness.report.coverage import describe_coverage, format_lines
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.text import check_lines, render_error_lines
 from splitbrain.harness.store import HISTORY
@@ -40,6 +42,7 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
         *(f"signature      {signature}" for signature in row.failures if signature),
         *_render_checks(store / row.run, row, results),
         *_render_faults(row, results),
+        *_render_coverage(row, results),
         *_render_statistics(row),
         *render_error_lines(store / row.run / HISTORY),
         f"kept           {_KEEPS_LABELS.get(row.keeps, row.keeps)}",
@@ -68,6 +71,11 @@ def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
     if len(faults) > _MAX_FAULTS_SHOWN:
         lines.append(f"    and {len(faults) - _MAX_FAULTS_SHOWN} more")
     return lines
+
+
+def _render_coverage(row: Row, results: SavedResults | None) -> list[str]:
+    points, warnings = (results.points, results.warnings) if results else (sum_points([row]), {})
+    return format_lines(describe_coverage(row.profile, row.failovers, points, warnings))
 
 
 def _render_fault(fault: FaultRow) -> list[str]:

@@ -20,6 +20,7 @@ from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.replay.command import list_confirmations, replay_command, user_code_flags
+from splitbrain.harness.report.coverage import describe_coverage, format_lines
 from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
@@ -205,19 +206,26 @@ def _render_rounds(rounds: Sequence[Round]) -> list[str]:
 
 
 def _render_counts(results: Results) -> list[str]:
-    """Return the numbers of operations, faults and elections, and the faults that were skipped."""
+    """Return the numbers of operations, faults and elections, the faults that were skipped, and the coverage."""
     operations = results.operations
     counts = Counter(row.fault for row in results.faults)
     faults = ", ".join(f"{count} {name}" for name, count in counts.items()) or "none"
     skipped: dict[tuple[str, str], list[str]] = {}  # the kinds of one fault share a line if they share the reason
     for name, reason in results.skipped.items():
         skipped.setdefault((name.partition(":")[0], reason), []).append(name)
+    coverage = describe_coverage(
+        results.profile or None,
+        None if results.failovers is msgspec.UNSET else results.failovers,
+        None if results.points is msgspec.UNSET else results.points,
+        results.warnings,
+    )
     return [
         "operations     {total}: {ok} ok, {fail} fail, {info} info".format(**operations),
         f"faults         {faults}",
         *_render_rounds(results.rounds or ()),
         *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
         *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
+        *format_lines(coverage),
     ]
 
 

@@ -19,6 +19,7 @@ import msgspec
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.store import is_link_name
 from splitbrain.harness.stored_runs.jobs import Cell
@@ -262,8 +263,8 @@ class Catalogue:
         return sorted(by_folder.values(), key=lambda campaign: (-campaign.began, campaign.name))
 
     @_rebuild_if_broken
-    def list_failed_tests(self, limit: int) -> list[tuple[Cell, int]]:
-        """Return up to `limit` (cell, seed) pairs whose latest finished run was invalid or crashed, newest first."""
+    def _list_latest_failures(self, limit: int) -> list[Row]:
+        """Return up to `limit` invalid or crashed runs that are the latest of their cell and seed, newest first."""
         query = """
             SELECT row FROM (
                 SELECT run, verdict, began, row_number() OVER (PARTITION BY cell, seed ORDER BY began DESC) n
@@ -272,8 +273,24 @@ class Catalogue:
             JOIN rows USING (run) WHERE n = 1 AND verdict IN (?, ?) ORDER BY began DESC LIMIT ?"""
         uncounted, failing = (Outcome.INTERRUPTED, Outcome.INCOMPLETE), (Outcome.INVALID, Outcome.CRASH)
         cursor = self._connection.execute(query, [*map(str, (*uncounted, *failing, *failing)), limit])
-        rows = [_decode_row(row) for (row,) in cursor]
-        return [(row.cell, row.seed) for row in rows if row.seed is not None]
+        return [_decode_row(row) for (row,) in cursor]
+
+    def list_failed_tests(
+        self, limit: int, is_wanted: Callable[[Row], bool] = lambda row: True
+    ) -> list[tuple[Cell, int]]:
+        """Return the (cell, seed) of those among the `limit` latest failures that are wanted, newest first.
+
+        Exploration finds the same bug with many seeds, so of its runs only the newest with each signature is listed.
+        """
+        tests, known = [], set[object]()
+        for row in filter(is_wanted, self._list_latest_failures(limit)):
+            if is_exploring(row.cell.nemesis):
+                kinds = {(row.cell.tested, row.ended, signature) for signature in row.failures or [None]}
+                if kinds <= known:
+                    continue
+                known |= kinds
+            tests += [] if row.seed is None else [(row.cell, row.seed)]
+        return tests
 
     @_rebuild_if_broken
     def refresh(self, progress: Callable[[int], None] = lambda count: None) -> None:

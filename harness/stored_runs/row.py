@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -63,6 +63,14 @@ Changing a phrase would change how stored runs are judged.
 OUTCOMES_BY_SEVERITY = (Outcome.INVALID, Outcome.CRASH, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.VALID)
 """Worst first."""
 
+MAX_ROW_POINTS = 250
+MAX_POINT_LENGTH = 300
+PointCounts = Annotated[
+    dict[Annotated[str, msgspec.Meta(max_length=MAX_POINT_LENGTH)], tuple[Count, Count]],
+    msgspec.Meta(max_length=MAX_ROW_POINTS),
+]
+"""How often each crash point was seen and hit. It is bounded, since the rows of a campaign are all kept in memory."""
+
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of one run.
@@ -76,6 +84,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `system_version` is the version of the system under test, if it has its own.
     - `faults` counts the proven faults of each kind.
     - `layers` names the faults for which the run asked for a layer, whether or not its machine could provide one.
+    - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
+    - `points` is None without the disk layer, and `profile` without `--nemesis explore`.
     - `keeps` says which files remain after pruning: `all`, `results` or `row`.
     - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
     """
@@ -107,6 +117,10 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     keeps: str = "all"
     spellings: Spellings = Spellings()
     may_have_lost_violation: bool | None = None
+    failovers: Count | None = None
+    expects_failover: bool = False
+    profile: Word | None = None
+    points: PointCounts | None = None
 
     @property
     def failures(self) -> Sequence[Signature | None]:

@@ -18,6 +18,7 @@ from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted
+from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.nemesis.impact import FaultRow
@@ -30,7 +31,7 @@ from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.program import Program
-from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer
+from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer, Word
 
 T = TypeVar("T")
 
@@ -92,6 +93,11 @@ class SavedResults(msgspec.Struct, frozen=True):
     versions: Mapping[str, str] = {}
     is_repeatable: bool | None = None
     """None unless the run is a failure of a simulated program, and was run a second time."""
+    failovers: Count | None = None
+    expects_failover: bool = False
+    profile: Word | None = None
+    points: Sequence[PointRow] | None = None
+    warnings: Mapping[str, str] = {}
 
     @property
     def contradiction(self) -> str | None:

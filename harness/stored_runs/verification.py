@@ -1,6 +1,6 @@
 """Build the row of a run from the files in its directory, and check those files against each other.
 
-`results.json` is authoritative and `row.json` is derived from it. If both exist, the signatures and the proven faults
+`results.json` is authoritative and `row.json` is derived from it. If both exist, the signatures and the coverage
 are taken from the results. Any other difference is reported as a problem, and the row is not trusted.
 """
 
@@ -12,10 +12,18 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.checks.exercised import rank_points
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS
 from splitbrain.harness.stored_runs.files import Assignment, load_assignment, load_row
 from splitbrain.harness.stored_runs.jobs import Cell, parse_run_command
-from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, FINISHED_OUTCOMES, Outcome, Row
+from splitbrain.harness.stored_runs.row import (
+    CRASH_ENDINGS,
+    FINISHED_OUTCOMES,
+    MAX_POINT_LENGTH,
+    MAX_ROW_POINTS,
+    Outcome,
+    Row,
+)
 from splitbrain.harness.stored_runs.run import (
     SavedResults,
     SavedTest,
@@ -68,7 +76,7 @@ def read_run_row(store: Path, run: Path) -> Row | None:
 def read_record(run: Path) -> RunRecord:
     """Read the files of a campaign run, and check them against each other.
 
-    If they agree, the row's signatures and proven faults are taken from the results.
+    If they agree, the row's signatures and coverage are taken from the results.
     """
     if run.is_symlink():
         return RunRecord(run=run, problem="a symbolic link")
@@ -91,9 +99,7 @@ def read_record(run: Path) -> RunRecord:
     if problem is None and unreadable is not None and row.ended == "ended":
         problem = f"results.json: {unreadable}"
     if results is not None and problem is None:
-        row = msgspec.structs.replace(
-            row, faults=results.proven_faults(), layers=results.layers, **_extract_baseline_fields(results)
-        )
+        row = msgspec.structs.replace(row, **_extract_coverage_fields(results), **_extract_baseline_fields(results))
     return RunRecord(run=run, assignment=assignment, row=row, problem=problem)
 
 
@@ -153,13 +159,26 @@ def build_row_from_results(store: Path, run: Path, assignment: Assignment, facts
         system_version=results.system_version,
         command=results.command,
         operations=results.operations,
-        faults=results.proven_faults(),
-        layers=results.layers,
+        **_extract_coverage_fields(results),
         leader_changes=results.leader_changes,
         minority_leader_cuts=facts.minority_leader_cuts,
         majority_leader_cuts=facts.majority_leader_cuts,
         statistics=facts.statistics,
     )
+
+
+def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
+    """Return the fields of a row that say what the run exercised."""
+    ranked = rank_points(results.points or ())[:MAX_ROW_POINTS]
+    points = {row.point[:MAX_POINT_LENGTH]: (row.seen, row.hit) for row in ranked}
+    return {
+        "faults": results.proven_faults(),
+        "layers": results.layers,
+        "failovers": results.failovers,
+        "expects_failover": results.expects_failover,
+        "profile": results.profile,
+        "points": None if results.points is None else points,
+    }
 
 
 def _extract_baseline_fields(results: SavedResults) -> dict[str, Any]:

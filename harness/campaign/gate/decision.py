@@ -12,23 +12,27 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.campaign.coverage import measure_coverage
 from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, AcceptedFailure, Baseline
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
+from splitbrain.harness.checks.exercised import is_rename_or_deletion
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.failure_rate import runs_needed, upper_bound
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.option import DEFAULT, NONE, parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, NONE, is_exploring, parse_nemesis
 from splitbrain.harness.nemesis.selection import missing_capabilities, select_layers
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
+
+_LOAD_ONLY = "explore:load"
 
 
 class PlannedRuns(msgspec.Struct, frozen=True):
@@ -143,6 +147,7 @@ def list_required_faults(cell: Cell, layers: Collection[str] = ()) -> Sequence[s
 
     Faults that are impossible for the system or for a single node are not required. A fault that is unavailable only on
     a particular machine is still required. `layers` are those that the runs recorded: only they know the adapter.
+    With `explore`, only the named faults are required.
     """
     available = ENVIRONMENTS[cell.env].capabilities if cell.env in ENVIRONMENTS else frozenset(Capability)
     system = SYSTEMS.get(cell.system, System)  # never imports user code
@@ -154,6 +159,7 @@ def list_required_faults(cell: Cell, layers: Collection[str] = ()) -> Sequence[s
         layers = {*layers, *select_layers(system, cell.clock, specs)}
     lacks = missing_capabilities(system, cell.clock, layers)
     specs = tuple(spec for spec in specs if cell.nodes != 1 or not fault_type(spec.name).needs_peers)
+    specs = tuple(spec for spec in specs if spec.named or not is_exploring(cell.nemesis))
     # a trigger may never fire
     specs = tuple(spec for spec in specs if spec.named or not fault_type(spec.name).is_triggered)
     needs = {spec.name: frozenset(fault_type(spec.name).capabilities().values()) - lacks for spec in specs}
@@ -309,11 +315,17 @@ def _check_coverage(rows: Sequence[Row], required: Coverage) -> list[Finding]:
     Faults are counted per cell, and everything else over the whole campaign.
     """
     findings = [_check_faults(rows, required.faults)] if required.faults else []
+    elections = sum((row.failovers or 0) if row.leader_changes is None else row.leader_changes for row in rows)
+    points = [point for system in measure_coverage(rows).values() for point in system.points or ()]
+    renames = sum(is_rename_or_deletion(row.point) for row in points)
     totals = {
         "operations": (sum(map(_count_answered_operations, rows)), required.operations),
-        "leader changes": (sum(row.leader_changes or 0 for row in rows), required.leader_changes),
+        "leader changes": (elections, required.leader_changes),
         "minority leader cuts": (sum(row.minority_leader_cuts for row in rows), required.minority_leader_cuts),
         "majority leader cuts": (sum(row.majority_leader_cuts for row in rows), required.majority_leader_cuts),
+        "failovers": (sum(row.failovers or 0 for row in rows), required.failovers),
+        "points hit": (sum(row.hit > 0 for row in points), required.points_hit),
+        "renames and deletions": (renames, required.renames_and_deletions),
     }
     for name, (count, minimum) in totals.items():
         if minimum:
@@ -327,16 +339,31 @@ def _check_faults(rows: Sequence[Row], minimum: int) -> Finding:
     by_cell: dict[Cell, list[Row]] = {}
     for row in rows:
         by_cell.setdefault(row.cell, []).append(row)
-    missing = []
-    for cell, group in by_cell.items():
-        for kind in dict.fromkeys(list_required_faults(cell, {layer for row in group for layer in row.layers})):
-            count = sum(row.faults.get(kind, 0) for row in group)
-            if count < minimum:
-                missing.append(f"{kind} {count} times in {cell}")
+    missing = [
+        f"{kind} {count} times in {cell}"
+        for cell, group in by_cell.items()
+        for kind, count in _count_required_faults(cell, group).items()
+        if count < minimum
+    ]
     if missing:
         reason = f"fewer than {minimum} proven faults: {'; '.join(missing[:5])}"
         return Finding("coverage of faults", Verdict.UNKNOWN, reason)
-    return Finding("coverage of faults", Verdict.VALID, f"at least {minimum} of each kind in every cell")
+    kinds = "" if any(is_exploring(cell.nemesis) for cell in by_cell) else " of each kind"
+    return Finding("coverage of faults", Verdict.VALID, f"at least {minimum}{kinds} in every cell")
+
+
+def _count_required_faults(cell: Cell, rows: Sequence[Row]) -> dict[str, int]:
+    """Return the number of proven faults of each kind that the runs of a cell must cover.
+
+    With `explore`, the seed decides which kinds a run has, so they are counted together. The faults that are named
+    beside it take place only in the profile `mix`, and none do in `load`.
+    """
+    kinds = list_required_faults(cell, {layer for row in rows for layer in row.layers})
+    counts = {kind: sum(row.faults.get(kind, 0) for row in rows) for kind in kinds}
+    if not is_exploring(cell.nemesis):
+        return counts
+    total = {} if cell.nemesis == _LOAD_ONLY else {"any fault": sum(sum(row.faults.values()) for row in rows)}
+    return total | (counts if any(row.profile == "mix" for row in rows) else {})
 
 
 def _check_threshold(threshold: Threshold, rows: Sequence[Row]) -> Finding:

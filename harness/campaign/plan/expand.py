@@ -9,6 +9,7 @@ from typing import Any
 
 from splitbrain.harness.campaign.plan.schema import NONE, OPTIONAL_AXES, Plan
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
+from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.options import OPTIONS, PLAN_KEYS
 from splitbrain.harness.stored_runs.jobs import Cell, Job
 
@@ -25,7 +26,8 @@ def expand_cells(plan: Plan) -> list[Cell]:
 def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
     """Return the cell with these values of the axes, without the options that its environment does not have.
 
-    A simulated cell gets the plan's `sim_rate` if the axis `rate` is at its default.
+    A simulated cell gets the plan's `sim_rate` if the axis `rate` is at its default. An exploring cell lacks the
+    plan's `open_axes`, since `splitbrain run` takes every option on its command line for the user's choice.
     """
     env = values["env"]
     shared = {name: getattr(plan, key) for name, key in PLAN_KEYS.items()}
@@ -34,6 +36,8 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
         for name, value in {**values, **shared, "hosts": plan.hosts, "time_limit": plan.time_limit_s}.items()
         if env in (OPTIONS[name].environments or (env,)) and not (value == NONE and name in OPTIONAL_AXES)
     }
+    if is_exploring(values["nemesis"]):
+        options |= dict.fromkeys(plan.open_axes)
     if env == "sim" and plan.sim_rate is not None and plan.axes.rate == [OPTIONS["rate"].default]:
         options["rate"] = plan.sim_rate
     return Cell(**{**options, "nodes": None if env in EXISTING_HOST_ENVIRONMENTS else values["nodes"]})
@@ -42,6 +46,9 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
 def expand_seeds(plan: Plan, random: Random) -> list[int]:
     """Return the seeds that each cell is run with. Fresh seeds are sampled from `random` without repetition."""
     seeds = plan.seeds
+    if seeds.fresh is not None and plan.explores:  # only consecutive seeds are sure to cover all profiles
+        first = random.randrange((1 << _SEED_BITS) - seeds.fresh)
+        return list(range(first, first + seeds.fresh))
     if seeds.fresh is not None:
         return random.sample(range(1 << _SEED_BITS), seeds.fresh)
     first, last = seeds.bounds() if seeds.range is not None else (1, seeds.count or 0)

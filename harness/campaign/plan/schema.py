@@ -33,7 +33,7 @@ from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.option import DEFAULT, parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, parse_nemesis
 from splitbrain.harness.options import (
     MAX_SECONDS,
     MIXED_RATES,
@@ -301,8 +301,15 @@ class Coverage(_StrictModel):
     """How often each kind of fault in a cell must have been proven to take place there."""
     operations: NonNegativeInt = 1
     leader_changes: NonNegativeInt = 0
+    """Elections won, including the first of each run; failovers for a system that does not log its elections."""
     minority_leader_cuts: NonNegativeInt = 0
     majority_leader_cuts: NonNegativeInt = 0
+    failovers: NonNegativeInt = 0
+    """How often another node took over as the leader."""
+    points_hit: NonNegativeInt = 0
+    """Distinct crash points at which a node was crashed."""
+    renames_and_deletions: NonNegativeInt = 0
+    """Distinct crash points seen that rename or delete a file."""
 
 
 class Gate(_StrictModel):
@@ -379,8 +386,22 @@ class Plan(_StrictModel):
 
     @property
     def names_faults(self) -> bool:
-        """Whether the user gave the axis `nemesis`. A recorded plan has every axis, so ask its `Definition` instead."""
+        """Whether the user gave the axis `nemesis`. A recorded plan always has it, so ask its `Definition` instead."""
         return "nemesis" in self.axes.model_fields_set
+
+    @property
+    def explores(self) -> bool:
+        """Whether any cell has `--nemesis explore`."""
+        return any(map(is_exploring, self.axes.nemesis))
+
+    @property
+    def open_axes(self) -> set[str]:
+        """The axes that the user has left to the profiles of `--nemesis explore`."""
+        return {"rate", "concurrency"} - self.axes.model_fields_set if self.explores else set()
+
+    def to_record(self) -> dict[str, Any]:
+        """Return the plan as a campaign stores it: with all defaults spelled out, except those of the `open_axes`."""
+        return self.model_dump(mode="json", exclude={"axes": self.open_axes})
 
     @property
     def uses_existing_hosts(self) -> bool:

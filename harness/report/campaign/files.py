@@ -4,14 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from splitbrain.harness.campaign.coverage import measure_coverage
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.failures import FailureGroup, count_flaky
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.report.campaign.earlier import describe_first_bad_version, load_campaign_history
-from splitbrain.harness.report.campaign.markdown import render_changes, render_failure_table, render_section
+from splitbrain.harness.report.campaign.markdown import (
+    render_changes,
+    render_failure_table,
+    render_section,
+    render_table,
+)
 from splitbrain.harness.report.campaign.page import render_campaign_page
+from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
 from splitbrain.harness.store import replace_file
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
@@ -45,6 +52,8 @@ def render_campaign_report(
     counts = ", ".join(f"{count} {kind}" for kind, count in count_outcomes(rows).items())
     tested = ", ".join(dict.fromkeys(row.cell.tested for row in rows)) or "nothing"
     lines = [f"# {escape(name)}", "", f"{len(rows)} runs: {counts}. Tested: {escape(tested)}.", ""]
+    coverage = measure_coverage(rows)
+    lines += [line for note in format_notes(describe_campaign_coverage(coverage)) for line in (escape(note), "")]
     lines += render_section("Missing", [f"- {escape(message)}" for message in missing]) if missing else []
     lines += _render_failures("New failures", comparison.new, history) or ["No new failure.", ""]
     lines += _render_failures("Known failures", comparison.known, history)
@@ -52,6 +61,8 @@ def render_campaign_report(
     flaky, repeated = count_flaky(history)
     share = f" ({100 * flaky / repeated:.1f} %)" if repeated else ""
     lines += render_section("Flaky", [f"{flaky} of {repeated} repeated runs had a different verdict{share}."])
+    for table in build_point_tables(coverage):
+        lines += render_section(escape(table.title), render_table(table.columns, table.rows))
     return "\n".join(lines)
 
 

@@ -20,6 +20,7 @@ from splitbrain.harness.escape import shell
 from splitbrain.harness.options import OPTIONS, format_value
 from splitbrain.harness.report.campaign.earlier import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.campaign.text import explain_verdict
+from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
 from splitbrain.harness.report.html import (
     Table,
     escape_html,
@@ -59,14 +60,15 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> 
     plan = audit.definition.load_plan()
     decision = evaluate_gate(audit.rows, plan.gate, planned=audit.planned)
     summary = summarise(history.campaign, audit.planned.runs, audit.rows, audit.planned.missing)
+    point_tables = map(render_table_section, build_point_tables(summary.coverage))
     return render_document(
         title=f"{history.campaign.name}: {summary.verdict}",
         verdict=summary.verdict,
         heading=explain_verdict(summary),
         sentence=f"{decision.statement[:1].upper()}{decision.statement[1:]}.",
-        notes=[_describe_campaign(history, plan.name)],
+        notes=[_describe_campaign(history, plan.name), *format_notes(describe_campaign_coverage(summary.coverage))],
         commands=_suggest_commands(history),
-        main="".join(_render_sections(history, decision, url_for)),
+        main="".join([*_render_sections(history, decision, url_for), *point_tables]),
         scripts=["copy"],
     )
 

@@ -8,6 +8,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.decision import GateDecision, join_truncated
 from splitbrain.harness.campaign.summary import RunSummary, Summary
 from splitbrain.harness.escape import terminal
+from splitbrain.harness.report.coverage import describe_campaign_coverage, format_lines
 from splitbrain.harness.stored_runs.times import format_time
 
 _MAX_MISSING_SHOWN = 10
@@ -15,7 +16,7 @@ _MAX_CRASHES_SHOWN = 10
 
 
 def render_summary(summary: Summary) -> list[str]:
-    """Return the lines for each kind of failure, crashes, missing runs and the counts.
+    """Return the lines for each kind of failure, crashes, missing runs, the coverage and the counts.
 
     `format_verdict_line` renders the verdict.
     """
@@ -27,7 +28,8 @@ def render_summary(summary: Summary) -> list[str]:
     if len(summary.missing) > _MAX_MISSING_SHOWN:
         missing.append(f"missing        and {len(summary.missing) - _MAX_MISSING_SHOWN} more")
     counts = ", ".join(f"{count} {name}" for name, count in summary.counts.items())
-    lines = [*failures, *crashes, *missing, f"runs           {counts}", f"campaign       {summary.campaign}"]
+    coverage = format_lines(describe_campaign_coverage(summary.coverage))
+    lines = [*failures, *crashes, *missing, *coverage, f"runs           {counts}", f"campaign       {summary.campaign}"]
     lines += [f"tested         {', '.join(summary.tested)}"] if summary.tested else []
     return list(map(terminal, lines))
 

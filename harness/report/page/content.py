@@ -22,6 +22,7 @@ from splitbrain.checkers.models import claims_linearizability, name_promise
 from splitbrain.checkers.models.replies.normalize import normalize_history
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
+from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.logs import find_cited_line
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import shell, short
@@ -29,6 +30,7 @@ from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.replay.timeline import read_fault_rows, timeline, violation_s
+from splitbrain.harness.report.coverage import build_point_table, describe_coverage, format_notes
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.html import Table
 from splitbrain.harness.report.page import shrunk_run
@@ -164,7 +166,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         notes=[
             _describe_test(results.operations if results and is_pruned else spans.counts(), test),
             *(f"Program: {short(program)}" for program in describe_programs(results.programs if results else {})),
-            *(_describe_simulation(results) if results else []),
+            *([*_describe_coverage(results), *_describe_simulation(results)] if results else []),
             *([_PRUNED_NOTE] if is_pruned else []),
             *_collect_notes(history, data),
         ],
@@ -191,6 +193,9 @@ def _load_results_from_row(directory: Path) -> SavedResults | None:
         reason=row.reason,
         operations=row.operations,
         leader_changes=row.leader_changes,
+        failovers=row.failovers,
+        profile=row.profile,
+        points=None if row.points is None else [PointRow(point, *counts) for point, counts in row.points.items()],
         seed=row.seed,
         version=row.version,
         command=row.command,
@@ -344,6 +349,10 @@ def _describe_test(counts: Mapping[Any, int], test: SavedTest) -> str:
     return f"Tested: {description}; {sum(by_status.values()):,} operations: {outcomes or 'none'}"
 
 
+def _describe_coverage(results: SavedResults) -> list[str]:
+    return format_notes(describe_coverage(results.profile, results.failovers, results.points, results.warnings))
+
+
 def _describe_simulation(results: SavedResults) -> list[str]:
     """Return notes on what a simulated program ran with, and on whether its failure repeats; none for other runs."""
     versions = short(", ".join(f"{name} {version}" for name, version in results.versions.items()), _MAX_VERSIONS_LENGTH)
@@ -410,7 +419,7 @@ def _render_check(
 
 
 def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], promise: str) -> list[Table]:
-    """Return the tables of checks, faults and lost files; none for a run without results."""
+    """Return the tables of checks, faults, lost files and crash points; none for a run without results."""
     if results is None:
         return []
     checks = [(label_check(name, promise), check.verdict, check.reason) for name, check in results.checks.items()]
@@ -422,6 +431,7 @@ def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], p
         Table("Checks", ("check", "verdict", "reason"), checks),
         Table("Faults", ("from", "to", "fault", "target", "evidence"), rows),
         _build_loss_table(results.fault_rows),
+        build_point_table(results.points),
     ]
 
 

@@ -1,0 +1,60 @@
+"""Add up what the runs of a campaign exercised, for each system. It needs only their rows, which survive pruning."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+import msgspec
+
+from splitbrain.harness.checks.exercised import PointRow, list_warnings, rank_points
+from splitbrain.harness.stored_runs.row import Row
+from splitbrain.harness.untrusted import MAX_INTEGER, Count
+
+_MAX_POINTS = 2000
+"""Per system, so that `summary.json` stays readable even if file names keep producing new points."""
+
+
+class SystemCoverage(msgspec.Struct, frozen=True, kw_only=True):
+    """What the runs of one system exercised.
+
+    `failovers` is None if no run knew its leader, and `points` if none had the disk layer. `profiles` counts runs.
+    """
+
+    failovers: Count | None = None
+    profiles: Mapping[str, Count] = {}
+    points: Sequence[PointRow] | None = None
+    warnings: Mapping[str, str] = {}
+
+
+def measure_coverage(rows: Iterable[Row]) -> dict[str, SystemCoverage]:
+    """Return the coverage of each system."""
+    by_system: dict[str, list[Row]] = {}
+    for row in rows:
+        by_system.setdefault(row.cell.system, []).append(row)
+    return {system: _measure_system(group) for system, group in by_system.items()}
+
+
+def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
+    failovers = [row.failovers for row in rows if row.failovers is not None]
+    profiles = Counter(row.profile for row in rows if row.profile is not None)
+    points = sum_points(rows)
+    lacks_failover = any(row.expects_failover for row in rows) and not any(failovers)
+    return SystemCoverage(
+        failovers=min(sum(failovers), MAX_INTEGER) if failovers else None,
+        profiles=dict(sorted(profiles.items())),
+        points=points,
+        warnings=list_warnings(lacks_failover, has_explored="elections" in profiles, points=points),
+    )
+
+
+def sum_points(rows: Iterable[Row]) -> list[PointRow] | None:
+    """Return the distinct crash points of these runs with their totals; None if no run had the disk layer."""
+    tables = [row.points for row in rows if row.points is not None]
+    seen, hit = Counter[str](), Counter[str]()
+    for table in tables:
+        for point, counts in table.items():
+            seen[point] += counts[0]
+            hit[point] += counts[1]
+    points = (PointRow(point, min(seen[point], MAX_INTEGER), min(hit[point], MAX_INTEGER)) for point in seen)
+    return rank_points(points)[:_MAX_POINTS] if tables else None

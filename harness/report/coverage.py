@@ -1,0 +1,73 @@
+"""Present what a run or a campaign exercised: as lines of text, as notes on a page, and as a table of crash points."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from splitbrain.harness.checks.exercised import PointRow, rank_points
+from splitbrain.harness.escape import short
+from splitbrain.harness.report.html import Table
+
+if TYPE_CHECKING:
+    from splitbrain.harness.campaign.coverage import SystemCoverage
+
+_MAX_TABLE_ROWS = 300
+_MAX_PROFILES = 20
+_MAX_WARNINGS = 5
+_MAX_TEXT_LENGTH = 300
+
+Fact = tuple[str, str]
+"""A label and its text. Neither is escaped."""
+
+
+def describe_coverage(
+    profile: str | None, failovers: int | None, points: Sequence[PointRow] | None, warnings: Mapping[str, str]
+) -> list[Fact]:
+    """Return the facts that are known, and then the warnings."""
+    facts = [] if profile is None else [("profile", short(profile, _MAX_TEXT_LENGTH))]
+    if failovers is not None:
+        facts.append(("leader changes", str(failovers)))
+    if points is not None:
+        facts.append(("crash points", f"{len(points)} seen, {sum(row.hit > 0 for row in points)} hit"))
+    return facts + [("warning", short(text, _MAX_TEXT_LENGTH)) for text in list(warnings.values())[:_MAX_WARNINGS]]
+
+
+def describe_campaign_coverage(systems: Mapping[str, SystemCoverage]) -> list[Fact]:
+    """Return the facts of each system. They name it if there are several."""
+    facts = []
+    for system, coverage in systems.items():
+        profiles = ", ".join(f"{runs} {name}" for name, runs in list(coverage.profiles.items())[:_MAX_PROFILES])
+        own = [("profiles", short(profiles, _MAX_TEXT_LENGTH))] if profiles else []
+        own += describe_coverage(None, coverage.failovers, coverage.points, coverage.warnings)
+        facts += [(label, f"{system}: {text}" if len(systems) > 1 else text) for label, text in own]
+    return facts
+
+
+def format_lines(facts: Sequence[Fact]) -> list[str]:
+    """Return the facts in the two columns of a summary for the terminal."""
+    return [f"{label:<14} {text}" for label, text in facts]
+
+
+def format_notes(facts: Sequence[Fact]) -> list[str]:
+    """Return one sentence for all counts, and one for each warning."""
+    counts = "; ".join(f"{label}: {text}" for label, text in facts if label != "warning")
+    warnings = [f"Warning: {text}." for label, text in facts if label == "warning"]
+    return [f"{counts[0].upper()}{counts[1:]}.", *warnings] if counts else warnings
+
+
+def build_point_table(points: Sequence[PointRow] | None, title: str = "Crash points") -> Table:
+    """Return the table of how often the nodes came to each point, and how often they were crashed there."""
+    rows = [(short(row.point, _MAX_TEXT_LENGTH), f"{row.seen:,}", f"{row.hit:,}") for row in rank_points(points or ())]
+    if len(rows) > _MAX_TABLE_ROWS:
+        rows[_MAX_TABLE_ROWS:] = [(f"({len(rows) - _MAX_TABLE_ROWS:,} more points)", "", "")]
+    return Table(title, ("point", "seen", "hit"), rows)
+
+
+def build_point_tables(systems: Mapping[str, SystemCoverage]) -> list[Table]:
+    """Return a table for each system of a campaign that has crash points."""
+    return [
+        build_point_table(coverage.points, f"Crash points of {system}")
+        for system, coverage in systems.items()
+        if coverage.points
+    ]

@@ -1,0 +1,36 @@
+"""Add to the results of a run what it exercised, and what it missed."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from splitbrain.harness.checks.exercised import list_warnings
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.test import Test
+
+_MIN_NODES_FOR_FAILOVER = 3
+_PROFILES_AIMED_AT_LEADER = ("elections", "mix")
+
+
+def add_coverage(results: Results, test: Test, system: System, observations: RunObservations) -> Results:
+    """Return the results with the number of failovers and the warnings. A cluster that never formed has neither."""
+    if observations.leadership is None:
+        return results
+    failovers = observations.leadership.failovers
+    expects_failover = system.has_leader and system.has_failover and len(test.nodes) >= _MIN_NODES_FOR_FAILOVER
+    is_aimed = bool(test.nemesis) and results.profile in (UNSET, *_PROFILES_AIMED_AT_LEADER)
+    warnings = list_warnings(
+        lacks_failover=expects_failover and is_aimed and not failovers,
+        has_explored=results.profile is not UNSET,
+        points=None if results.points is UNSET else results.points,
+    )
+    is_cut_short = observations.failure is not None or observations.ended_early_ns is not None
+    return replace(
+        results,
+        failovers=failovers if system.has_leader else UNSET,
+        expects_failover=expects_failover,
+        warnings={} if is_cut_short else warnings,
+    )
