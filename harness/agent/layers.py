@@ -138,8 +138,9 @@ class FaultLayers:
         return (self._disk if layer == DISK else self._launcher).call(verb, **arguments)
 
     def sync_baseline(self) -> None:
-        """Make everything on the disk durable, and count writes and syncs from here."""
+        """Make everything on the disk durable, and count writes and syncs from here, and points from the first call."""
         self._disk.call("sync_all")
+        self._disk.call("count_points", reset=not self._baseline_file.exists())
         _write_json(self._baseline_file, self._disk.call("counts"))
 
     def damage_disk(self, request: str, verb: str, arguments: Mapping[str, object]) -> None:

@@ -29,6 +29,7 @@ from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.capabilities import Capability as Capability
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.points import CrashPoints, PointWatch
 from splitbrain.harness.environments.policy import Policy
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
@@ -390,6 +391,11 @@ class FaultActions(Runtime):
         The disk layer may kill the node to begin or end a fault. The caller starts it again.
         """
 
+    @property
+    def points(self) -> CrashPoints | None:
+        """The crash points of the nodes; None without the disk layer. Final after `Machines.setup`."""
+        return None
+
     custom_faults: CustomFaultActions
     """Only set where `Capability.CUSTOM` is."""
 
@@ -413,6 +419,8 @@ class Machines(Runtime):
     nodes: tuple[Node, ...]
     is_formed: bool = False
     """Whether the nodes are a cluster already, which must not be formed again."""
+    first_start_watch: PointWatch | None = None
+    """Set this before `setup` to have a node held during its first start, once its setup commands have ended."""
 
     @classmethod
     @abstractmethod

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from .. import layer_rpc
 from .daemon import VERBS, Daemon
+from .points import VERBS as POINT_VERBS
 
 
 def _run_or_crash(daemon: Daemon, function: Callable[..., object], /, **arguments: object) -> object:
@@ -51,7 +52,8 @@ def _fail_on_sigterm() -> None:
 
 def _serve_agent(daemon: Daemon, socket_path: Path) -> None:
     # Each verb is guarded too, because `answer` would turn an OSError into a reply and carry on.
-    verbs = {verb: partial(_run_or_crash, daemon, getattr(daemon, verb)) for verb in VERBS}
+    owners = {**dict.fromkeys(VERBS, daemon), **dict.fromkeys(POINT_VERBS, daemon.points)}
+    verbs = {verb: partial(_run_or_crash, daemon, getattr(owner, verb)) for verb, owner in owners.items()}
     with layer_rpc.listen(socket_path) as server:
         while not daemon.is_stopped:
             layer_rpc.answer(server, verbs)

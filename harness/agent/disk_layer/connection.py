@@ -42,6 +42,13 @@ class Request:
         self.body = memoryview(buffer)[IN_HEADER.size :]
         self.length = self.unique = self.node_id = self.uid = self.gid = self.pid = 0
 
+    def copy(self) -> Request:
+        """Return a request that stays as it is."""
+        copy = Request(bytearray(IN_HEADER.size) + self.read_rest())
+        copy.length, copy.unique, copy.node_id = self.length, self.unique, self.node_id
+        copy.uid, copy.gid, copy.pid = self.uid, self.gid, self.pid
+        return copy
+
     def unpack(self, layout: Struct) -> tuple[Any, ...]:
         """Return the fields at the start of the body."""
         return layout.unpack_from(self.body)
@@ -98,6 +105,14 @@ class Connection:
             else:
                 if body is not None:
                     self.reply(request.unique, body)
+
+    def answer(self, handler: Handler, request: Request) -> None:
+        """Handle a request that was put aside. The lock must be held."""
+        try:
+            if (body := handler(request)) is not None:
+                self.reply(request.unique, body)
+        except RefusedError as refusal:
+            self.reply(request.unique, error=refusal.code)
 
     def reply(self, unique: int, body: bytes = b"", error: int = 0) -> None:
         """Answer a request."""

@@ -23,9 +23,11 @@ from .faults import Faults
 from .file import PAGE_SIZE, DamagedPage, File, FlippedBit, list_pages
 from .handlers import build_handlers
 from .inodes import format_path
+from .labels import Labeller
 from .mount import abort_requests, mount
 from .node_ids import NodeIds
 from .page_cache import PageCache
+from .points import CrashPoints
 from .protocol import ROOT_ID
 from .sync import SyncHandler
 from .transfer import export_disk, load_disk
@@ -54,6 +56,7 @@ class Daemon:
         self._ids, self._faults = NodeIds(self._disk), Faults()
         self._syncs = SyncHandler(self._disk, self._ids, self._faults, self._connection, self._lock)
         self._cache = PageCache(path, self._ids, self._connection)
+        self.points = CrashPoints(Labeller(self._disk.root, self._ids), self._connection, self._lock)
         self._has_synced_all = False
         self.is_stopped = False
 
@@ -61,8 +64,8 @@ class Daemon:
         """Return the functions that must run in the background until `stop`, which makes them fail."""
         connection, cache = self._connection, self._cache
         handlers = build_handlers(self._disk, self._ids, self._faults, connection, self._syncs, cache)
-        serve = partial(connection.serve, handlers, self._lock)
-        return [serve, cache.run_locks, cache.run_evictions, self._syncs.run_timers]
+        serve = partial(connection.serve, cache.intercept(self.points.intercept(handlers)), self._lock)
+        return [serve, cache.run_locks, cache.run_evictions, self._syncs.run_timers, self.points.run_timers]
 
     def prepare_to_crash(self) -> None:
         """Free a thread that waits in the kernel for an answer from this process. It would never let it exit."""
@@ -79,7 +82,7 @@ class Daemon:
 
     def counts(self, flush: bool = False) -> dict[str, int]:
         """Return the `Counts`. With `flush`, they include the stores into shared mappings so far."""
-        if flush:
+        if flush and not self.points.is_holding:  # a held call may have locked the file
             self._collect_mapped_pages()
         with self._lock:
             return dataclasses.asdict(self._faults.counts)

@@ -67,7 +67,7 @@ def build_handlers(
         Opcode.FSYNC: syncs.sync,
         Opcode.FSYNCDIR: syncs.sync,
     }
-    return cache.intercept(handlers)
+    return handlers
 
 
 class NameHandlers:

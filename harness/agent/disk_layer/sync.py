@@ -17,7 +17,7 @@ from .connection import Connection, Request
 from .disk import VolatileDisk
 from .faults import Faults
 from .file import File
-from .inodes import Inode
+from .inodes import Inode, RefusedError
 from .node_ids import NodeIds
 from .protocol import FSYNC_DATA_ONLY, FSYNC_IN
 
@@ -44,16 +44,18 @@ class SyncHandler:
         self._delayed: list[_Sync] = []
         self._has_work = threading.Condition(lock)
 
-    def sync(self, request: Request) -> None:
+    def sync(self, request: Request) -> bytes | None:
         """Handle FSYNC and FSYNCDIR."""
         inode, [flags] = self._ids.get_inode(request.node_id), request.unpack(FSYNC_IN)
         sync = _Sync(request.unique, inode, bool(flags & FSYNC_DATA_ONLY), request.pid, time.monotonic())
         if not self._faults.sync_delay_s:
-            self._complete(sync)
-            return
+            if error := self._complete(sync):
+                raise RefusedError(error)
+            return b""
         self._faults.counts.delayed += 1
         self._delayed.append(sync)
         self._has_work.notify()
+        return None
 
     def abandon_delayed(self) -> None:
         """End the delayed syncs without effect, because the power has failed before they were complete."""
@@ -80,29 +82,29 @@ class SyncHandler:
         return sync.started + self._faults.sync_delay_s - time.monotonic()
 
     def _try_to_end(self, sync: _Sync) -> bool:
-        if _is_being_killed(sync.thread_id):  # it cannot exit before it has an answer, which it will never see
+        if is_being_killed(sync.thread_id):  # it cannot exit before it has an answer, which it will never see
             self._connection.reply(sync.unique, error=errno.EINTR)
         elif self._compute_remaining_s(sync) <= 0:
-            self._complete(sync)
+            self._connection.reply(sync.unique, error=self._complete(sync))
         else:
             return False
         return True
 
-    def _complete(self, sync: _Sync) -> None:
-        unique, inode = sync.unique, sync.inode
+    def _complete(self, sync: _Sync) -> int:
+        """Carry out the sync, and return its error number, or 0."""
+        inode = sync.inode
         if self._faults.sync_error:
             self._faults.counts.failed += 1
             # Linux would report the loss to every open description of the file, but only this one learns of it here.
             if isinstance(inode, File) and self._ids.opened[self._ids.compute_id(inode)] <= 1:
                 inode.drop_dirty_pages()
-            self._connection.reply(unique, error=errno.EIO)
-        else:
-            self._faults.counts.synced += 1
-            self._disk.sync(inode, data_only=sync.data_only)
-            self._connection.reply(unique)
+            return errno.EIO
+        self._faults.counts.synced += 1
+        self._disk.sync(inode, data_only=sync.data_only)
+        return 0
 
 
-def _is_being_killed(thread_id: int) -> bool:
+def is_being_killed(thread_id: int) -> bool:
     """Return whether SIGKILL is pending for the thread; False if it cannot be seen from here."""
     try:
         lines = Path(f"/proc/{thread_id}/status").read_bytes().splitlines()

@@ -81,6 +81,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         await self._write_files(node)
         await self._run_setup_commands(node)
         await self._create_role_containers(node)
+        await self._layers.prepare_first_start(node)
         await self.start(node)
 
     async def _run_setup_command(self, node: Node, command: list[str], timeout_s: float) -> CommandResult:

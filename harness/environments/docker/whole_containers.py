@@ -187,7 +187,9 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
     async def kill_role(self, node: Node, role: str) -> bool:
         await self.unexpected_exits(node)  # or one since the last poll would count as this kill
         self._known_stopped.update(self._select_containers(node, role).values())
-        return any((await self._call_roles("kill", node, containers.kill, role)).values())
+        were_running = await self._call_roles("kill", node, containers.kill, role)
+        await self._layers.note_kill(node)
+        return any(were_running.values())
 
     async def pause_role(self, node: Node, role: str) -> bool:
         return any((await self._call_roles("pause", node, containers.pause, role)).values())

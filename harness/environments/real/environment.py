@@ -44,6 +44,7 @@ from splitbrain.harness.environments.base import (
 )
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.location import NodeLocation, attach_runner, describe_failure, describe_status
+from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.layers import NodeLayers
 from splitbrain.harness.environments.real.network import AddressBook, connect
 from splitbrain.harness.environments.real.rpc import AgentLink, Channel
@@ -301,6 +302,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         await self.set_clock(node, ClockSetting())
         await self.set_disk(node, DiskSetting())
         await self._run_setup_commands(node)
+        await self._layers.prepare_first_start(node)
         await self.start(node)
 
     async def _run_setup_commands(self, node: Node) -> None:
@@ -392,7 +394,9 @@ class AgentEnvironment(AsyncioRuntime, Environment):
 
     async def kill_role(self, node: Node, role: str) -> bool:
         # The id lets the agent tell a retry after a lost reply from a second kill, which finds no process.
-        return await self._call_agent(node, "kill", request=secrets.token_hex(8), role=role) is not None
+        pid = await self._call_agent(node, "kill", request=secrets.token_hex(8), role=role)
+        await self._layers.note_kill(node)
+        return pid is not None
 
     async def pause(self, node: Node) -> bool:
         return await self.pause_role(node, NO_ROLE)
@@ -523,6 +527,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             await self._call_agent(node, "fill", full=setting.full)
             setting = replace(setting, full=False)
         await self._write_node_file(node, self._locations[node].disk, json.dumps(msgspec.to_builtins(setting)))
+
+    @property
+    def points(self) -> CrashPoints | None:
+        return self._layers.points
 
     async def sync_baseline(self) -> None:
         await self._layers.sync_baseline()

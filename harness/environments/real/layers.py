@@ -19,6 +19,7 @@ from splitbrain.harness.agent.layers import CLOCK, DISK
 from splitbrain.harness.agent.measurements import DiskLayerState
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node, OutputRange
 from splitbrain.harness.environments.clock_modes import MONOTONIC
+from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure
@@ -57,6 +58,7 @@ class NodeLayers:
         ]
         self._clock = MONOTONIC if clock == MONOTONIC else "wall"
         self._installed: frozenset[str] = frozenset()
+        self._set_up: set[Node] = set()
         self._disks: dict[Node, DiskSetting] = {}
         self._nodes_with_errors: set[Node] = set()
         self._error_output: dict[Node, list[OutputRange]] = {}
@@ -115,6 +117,29 @@ class NodeLayers:
             await gather_all(self.set_clock(node, ClockSetting()) for node in self._environment.nodes)
         if self.has_disk:
             await gather_all(self._call_agent(node, "sync_baseline") for node in self._environment.nodes)
+
+    @property
+    def points(self) -> CrashPoints | None:
+        if not self.has_disk:
+            return None
+        return CrashPoints(lambda node, verb, arguments: self._call(node, DISK, verb, **arguments))
+
+    async def prepare_first_start(self, node: Node) -> None:
+        """If the first start is watched, make the node's setup durable. Watch only the last node that is set up.
+
+        The setup commands of one node may wait for another, which must not be held meanwhile.
+        """
+        if (watch := self._environment.first_start_watch) is None or (points := self.points) is None:
+            return
+        await self._call_agent(node, "sync_baseline")
+        self._set_up.add(node)
+        if node in watch.nodes and self._set_up.issuperset(watch.nodes):
+            await points.watch(node, watch)
+
+    async def note_kill(self, node: Node) -> None:
+        """Tell the disk layer, if there is one, that processes of the node have been killed."""
+        if self.has_disk:
+            await self._call(node, DISK, "note_kill")
 
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
         """End the disk's current fault, and begin that of the setting. Either may kill the node, but not start it.

@@ -1,0 +1,197 @@
+"""Count the crash points that a node comes to, and hold it at one until the harness has crashed it.
+
+A point is the moment after a labelled call (`labels`) and, for a sync, also the moment before it. While a node is held,
+that call gets no answer and all later changes wait, so the crash need not be quick. To the node, the disk is just slow.
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+from ..measurements import HELD, KILLED, RELEASED
+from . import protocol
+from .connection import Connection, Handler, Request
+from .inodes import format_path
+from .labels import OPERATIONS, Labeller
+from .protocol import Opcode
+from .sync import is_being_killed
+
+VERBS = ("watch_points", "claim_point", "find_hold_state", "release_point", "note_kill", "count_points")
+
+MAX_HOLD_S = 7.0
+"""Less than the 10 s after which a daemon counts as failed, since some of its verbs may wait for a held call."""
+
+MAX_POINTS = 1000
+"""A program whose file names all differ has no end of points. Those beyond this number are ignored."""
+
+_KILL_POLL_S = 0.005
+
+
+class _Call(NamedTuple):
+    """A call that waits for its answer. `abandon` answers it without any further effect on the disk."""
+
+    thread_id: int
+    resume: Callable[[], None]
+    abandon: Callable[[], None]
+
+
+@dataclass
+class _Hold:
+    point: str
+    path: bytes
+    deadline: float
+    state: str = HELD
+    calls: list[_Call] = field(default_factory=list)
+
+
+class _Watch(NamedTuple):
+    pattern: re.Pattern[str]
+    skipped: frozenset[str]
+
+
+class CrashPoints:
+    """The verbs and `run_timers` take the daemon's lock themselves."""
+
+    def __init__(self, labeller: Labeller, connection: Connection, lock: threading.Lock) -> None:
+        self._labeller, self._connection = labeller, connection
+        self._has_hold = threading.Condition(lock)
+        self._counts: Counter[str] = Counter()
+        self._watch: _Watch | None = None
+        self._passed: dict[str, None] = {}
+        self._hold: _Hold | None = None
+        self._claimed: _Hold | None = None
+
+    @property
+    def is_holding(self) -> bool:
+        return self._hold is not None
+
+    def intercept(self, handlers: Mapping[int, Handler]) -> dict[int, Handler]:
+        """Return the handlers, with those that change the disk passing the points."""
+        return {**handlers, **{opcode: partial(self._handle, opcode, handlers[opcode]) for opcode in OPERATIONS}}
+
+    # -- verbs
+
+    def watch_points(self, pattern: str | None, skipped: Collection[str] = ()) -> list[str]:
+        """Hold the node at the next point that matches and is not skipped. The watch survives restarts.
+
+        With None, stop watching, and return the points that the node has come to meanwhile.
+        """
+        with self._has_hold:
+            self._watch = None if pattern is None else _Watch(re.compile(pattern), frozenset(skipped))
+            if self._hold is not self._claimed:
+                self._end_hold(RELEASED)
+            if pattern is not None:
+                self._passed = {}
+            return [point for point in self._passed if not self._labeller.is_probe(point)]
+
+    def claim_point(self) -> dict[str, str] | None:
+        """Return the point at which the node is held, with the real path, and end the watch. None if it is not held."""
+        with self._has_hold:
+            if (hold := self._hold) is None or (hold is self._claimed and self._watch is not None):
+                return None
+            self._watch, self._claimed = None, hold
+            return {"name": hold.point, "path": format_path(hold.path) or "."}
+
+    def find_hold_state(self) -> str:
+        """Return the state of the hold that was claimed last."""
+        with self._has_hold:
+            return self._claimed.state if self._claimed else RELEASED
+
+    def release_point(self) -> None:
+        """Let the node go on from the point that was claimed, if it is still there."""
+        with self._has_hold:
+            if self._hold is self._claimed:
+                self._end_hold(RELEASED)
+
+    def note_kill(self) -> None:
+        """End any hold, because the node or one of its roles has been killed."""
+        with self._has_hold:
+            self._labeller.forget_operations()
+            self._abandon_killed()
+            self._end_hold(KILLED)
+
+    def count_points(self, reset: bool = False) -> dict[str, int]:
+        """Return how often the node has come to each point."""
+        with self._has_hold:
+            if reset:
+                self._counts.clear()
+            return {point: count for point, count in self._counts.items() if not self._labeller.is_probe(point)}
+
+    def run_timers(self) -> None:
+        """End each hold at its deadline, and answer the calls of killed threads, which could not exit otherwise."""
+        with self._has_hold:
+            while True:
+                self._abandon_killed()
+                if self._hold is not None and time.monotonic() > self._hold.deadline:
+                    self._end_hold(RELEASED)
+                self._has_hold.wait(None if self._hold is None else _KILL_POLL_S)
+
+    # -- calls
+
+    def _handle(self, opcode: int, handler: Handler, request: Request) -> bytes | None:
+        if opcode == Opcode.WRITE and request.unpack(protocol.WRITE_IN)[2] & protocol.WRITE_CACHE:
+            return handler(request)  # the kernel writes back a mapping, and no thread of the node waits for that
+        if opcode == Opcode.SETATTR and not request.unpack(protocol.SETATTR_IN)[0] & protocol.SET_SIZE:
+            return handler(request)
+        if self._hold is not None:
+            self._postpone(partial(self._handle, opcode, handler), request)
+            return None
+        if (labelled := self._labeller.label(opcode, request)) is None:
+            return handler(request)
+        label, path = labelled
+        if opcode in (Opcode.FSYNC, Opcode.FSYNCDIR) and self._reach(f"before {label}", path):
+            self._postpone(handler, request)
+            return None
+        body = handler(request)
+        if opcode == Opcode.CREATE:
+            self._labeller.note_creation(request)
+        if body is None or not self._reach(f"after {label}", path):  # a sync that a fault delays has no body yet
+            return body
+        # Even a killed thread gets the real answer, or the kernel's cache would not match the disk.
+        reply = partial(self._connection.reply, request.unique, body)
+        self._add_call(_Call(request.pid, reply, reply))
+        return None
+
+    def _reach(self, point: str, path: bytes) -> bool:
+        """Count the point, and return whether a hold begins there."""
+        if len(self._counts) >= MAX_POINTS and point not in self._counts:
+            return False
+        self._counts[point] += 1
+        if (watch := self._watch) is None:
+            return False
+        self._passed[point] = None
+        if point in watch.skipped or not watch.pattern.search(point):
+            return False
+        self._hold = _Hold(point, path, time.monotonic() + MAX_HOLD_S)
+        self._has_hold.notify()
+        return True
+
+    def _postpone(self, handler: Handler, request: Request) -> None:
+        """Keep the call for later. To wait here would block the one thread that serves all calls."""
+        resume = partial(self._connection.answer, handler, request.copy())
+        self._add_call(_Call(request.pid, resume, partial(self._connection.reply, request.unique, error=errno.EINTR)))
+
+    def _add_call(self, call: _Call) -> None:
+        assert self._hold is not None
+        self._hold.calls.append(call)
+
+    def _abandon_killed(self) -> None:
+        calls = self._hold.calls if self._hold else []
+        for call in [call for call in calls if is_being_killed(call.thread_id)]:
+            calls.remove(call)
+            call.abandon()
+
+    def _end_hold(self, state: str) -> None:
+        hold, self._hold = self._hold, None
+        if hold is not None:
+            hold.state = state
+            for call in hold.calls:
+                call.resume()

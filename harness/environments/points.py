@@ -1,0 +1,76 @@
+"""The crash points of a run's nodes: moments between file operations, at which the disk layer can hold a node.
+
+`agent.disk_layer.points` is the other side.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+import msgspec
+
+
+class Point(msgspec.Struct, frozen=True):
+    """A node that was held at the point `name` from about `time_ns` on. `path` is the real path below `node.data`."""
+
+    node: str
+    name: str
+    path: str
+    time_ns: int
+
+    def __str__(self) -> str:
+        return f"`{self.name}` on {self.node}"
+
+    @property
+    def pattern(self) -> str:
+        return format_exact_pattern(self.name)
+
+
+def format_exact_pattern(name: str) -> str:
+    """Return a regular expression that matches only this point. It is easier to read than that of `re.escape`."""
+    return "^" + re.sub(r"[.^$*+?{}\[\]\\|()]", r"\\\g<0>", name) + "$"
+
+
+class PointWatch(msgspec.Struct, frozen=True):
+    """A request to hold each of the nodes at its next point that matches the pattern and is not skipped."""
+
+    nodes: tuple[str, ...]
+    pattern: str
+    skipped: tuple[str, ...] = ()
+
+
+class CrashPoints:
+    """The points of all nodes. `call` sends a verb to the disk layer of one. All may raise `EnvironmentFailure`."""
+
+    def __init__(self, call: Callable[[str, str, Mapping[str, object]], Awaitable[object]]) -> None:
+        self._call = call
+
+    async def watch(self, node: str, watch: PointWatch) -> None:
+        """Replace the node's watch. It need not be running."""
+        await self._call(node, "watch_points", {"pattern": watch.pattern, "skipped": watch.skipped})
+
+    async def unwatch(self, node: str) -> list[str]:
+        """End the node's watch, and any hold that was not claimed. Return the points that it came to meanwhile."""
+        return msgspec.convert(await self._call(node, "watch_points", {"pattern": None}), list[str])
+
+    async def claim(self, node: str, now_ns: int) -> Point | None:
+        """Return the point at which the node is held, if any. It stays there until it is killed or released."""
+        reply = msgspec.convert(await self._call(node, "claim_point", {}), dict[str, str] | None)
+        return None if reply is None else Point(node, reply["name"], reply["path"], now_ns)
+
+    async def find_state(self, node: str) -> str:
+        """Return whether the node is still `held` at the claimed point, was `killed` there, or has been `released`."""
+        return str(await self._call(node, "find_hold_state", {}))
+
+    async def release(self, node: str) -> None:
+        """Let the node go on from the claimed point."""
+        await self._call(node, "release_point", {})
+
+    async def count(self, nodes: Sequence[str]) -> Counter[str]:
+        """Return how often the nodes have come to each point since their setup."""
+        counts = Counter[str]()
+        for node in nodes:
+            counts.update(msgspec.convert(await self._call(node, "count_points", {}), dict[str, int]))
+        return counts
