@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from random import Random
 
 import msgspec
@@ -11,10 +12,18 @@ from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness import options
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.explore.profiles import MIX
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule, recorded_tuning
-from splitbrain.harness.nemesis.option import DEFAULT, NemesisSpec, list_adapter_faults, parse_nemesis
+from splitbrain.harness.nemesis.option import (
+    DEFAULT,
+    Exploration,
+    NemesisSpec,
+    list_adapter_faults,
+    parse_exploration,
+    parse_nemesis,
+)
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
     parse_scenario,
@@ -22,9 +31,16 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nemesis.selection import is_included, list_unsupported, missing_capabilities
 from splitbrain.harness.options import Options, Settings, parse_concurrency
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
-from splitbrain.harness.test import Test, apply_profile, format_tuning, merge_settings, summarize_faults
+from splitbrain.harness.test import (
+    LOAD_OPTIONS,
+    Test,
+    apply_profile,
+    format_tuning,
+    may_assign_timeouts,
+    merge_settings,
+    summarize_faults,
+)
 from splitbrain.harness.validation import find_seed_problems, validate_test
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.pace import MIN_WRITERS
@@ -39,11 +55,13 @@ def define(
     schedule: Schedule | None = None,
     operations: Operations | None = None,
     scenario: Scenario | None = None,
+    given: Collection[str] = (),
 ) -> Test:
     """Build a test from options. Raises a `UsageError` that lists all of their problems.
 
-    A mixed rate and the profile of `--nemesis all` are drawn from the seed. A `schedule` or a `scenario` replaces the
-    faults of the options. Imports any user code that the options name.
+    A mixed rate and the profile are drawn from the seed. A `schedule` or a `scenario` replaces the faults of the
+    options. `given` names options that the user has chosen even if they have their default. Imports any user code that
+    the options name.
     """
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
@@ -58,6 +76,7 @@ def define(
         workload=workload,
         nemesis=_select_faults(test_options, len(nodes)),
         optional_faults=_list_optional_faults(test_options),
+        explore=_select_exploration(test_options, given),
         operations=operations,
         time_limit_s=test_options.time_limit,
         rate=Random(f"{seed}/rate").choice(options.MIXED_RATES)
@@ -81,18 +100,15 @@ def _adopt_recorded_tuning(test: Test, schedule: Schedule) -> Test:
     if (tuning := recorded_tuning(schedule)) is None or test.system != options.OPTIONS["system"].default:
         return test
     drawn = SYSTEMS.find(test.system).parse_tuning(tuning)
-    return msgspec.structs.replace(test, tuning=format_tuning(merge_settings(test, drawn)))
+    return msgspec.structs.replace(test, tuning=format_tuning(test, merge_settings(test, drawn)))
 
 
 def _apply_timeout_options(test: Test, test_options: Options) -> Test:
     """Return the test with the adapter's timeouts, overridden by those of the options."""
     system = SYSTEMS.find(test.system)
     given = {name: value for name in Timeouts._fields if (value := getattr(test_options, name)) is not None}
-    # An adapter's `__init__` may assign a timeout, and then the value in its class says nothing.
-    has_initializer = SYSTEMS.is_user_code(test.system) and system.__init__ is not System.__init__
-    overridden = tuple(
-        name for name, value in given.items() if has_initializer or value != getattr(system, f"{name}_s")
-    )
+    may_differ = may_assign_timeouts(test.system) or bool(test.explore)
+    overridden = tuple(name for name, value in given.items() if may_differ or value != getattr(system, f"{name}_s"))
     return msgspec.structs.replace(
         test.with_timeouts(read_timeouts(system, given)), overridden_timeouts=overridden or UNSET
     )
@@ -123,6 +139,15 @@ def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]
     )
 
 
+def _select_exploration(test_options: Options, given: Collection[str]) -> Exploration | UnsetType:
+    custom = list_adapter_faults(SYSTEMS.find(test_options.system))
+    if (exploration := parse_exploration(test_options.nemesis or "", custom)) is None:
+        return UNSET
+    defaults = Options()
+    kept = (name for name in LOAD_OPTIONS if name in given or getattr(test_options, name) != getattr(defaults, name))
+    return msgspec.structs.replace(exploration, given=tuple(kept))
+
+
 def _list_optional_faults(test_options: Options) -> tuple[str, ...] | UnsetType:
     """Return the value of `Test.optional_faults`."""
     if test_options.nemesis is not None:
@@ -149,7 +174,7 @@ def fix_tuning(test: Test) -> Test:
     """Return the test with its random tuning spelled out, so that another seed does not change it."""
     if test.tuning != options.RANDOM_TUNING:
         return test
-    return msgspec.structs.replace(test, tuning=format_tuning(test.settings()))
+    return msgspec.structs.replace(test, tuning=format_tuning(test, test.settings()))
 
 
 def with_schedule(test: Test, schedule: Schedule) -> Test:
@@ -158,13 +183,14 @@ def with_schedule(test: Test, schedule: Schedule) -> Test:
     Older schedules do not mark lasting faults. The test's own lasting faults are then chosen at random again.
     """
     lasting = {window.fault: _build_lasting_spec(window) for window in schedule if window.lasting}
-    unrecorded = {spec.name: spec for spec in test.as_requested.nemesis if spec.lasting and spec.name not in lasting}
+    requested = test.as_requested.nemesis if test.profile in (None, MIX) else ()
+    unrecorded = {spec.name: spec for spec in requested if spec.lasting and spec.name not in lasting}
     schedule = tuple(window for window in schedule if window.fault not in unrecorded)
     scheduled = {window.fault for window in schedule if not window.lasting}
     transient = tuple(NemesisSpec(name, {}, _PLACEHOLDER_INTERVAL_S) for name in sort_fault_names(scheduled))
     nemesis = (*transient, *lasting.values(), *unrecorded.values())
     return msgspec.structs.replace(
-        test, nemesis=nemesis, schedule=schedule, scenario=UNSET, optional_faults=UNSET, swarm=UNSET
+        test, nemesis=nemesis, schedule=schedule, scenario=UNSET, optional_faults=UNSET, swarm=UNSET, explore=UNSET
     )
 
 
@@ -172,7 +198,7 @@ def with_scenario(test: Test, scenario: Scenario) -> Test:
     """Return the test with exactly the faults of this scenario. Raises `UsageError` if a step is malformed."""
     nemesis = summarize_faults(parse_scenario(scenario))
     return msgspec.structs.replace(
-        test, nemesis=nemesis, schedule=None, scenario=scenario, optional_faults=UNSET, swarm=UNSET
+        test, nemesis=nemesis, schedule=None, scenario=scenario, optional_faults=UNSET, swarm=UNSET, explore=UNSET
     )
 
 

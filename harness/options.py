@@ -288,7 +288,8 @@ class Options(Settings, frozen=True, kw_only=True):
     nemesis: Annotated[
         str | None,
         Option(
-            "Faults, such as partition:one-way,clock:offset=2s,kill:leader:interval=9; or all, or none. By default "
+            "Faults, such as partition:one-way,clock:offset=2s,kill:leader:interval=9; or all, or none; or "
+            "explore, with which each seed looks for another class of bugs. By default "
             f"those of {DEFAULT} that the system allows",
             axis=True,
             has_commas=True,

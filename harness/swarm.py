@@ -28,12 +28,18 @@ Choices = tuple[str, ...]
 """Values of `--nemesis`, of which one is drawn. Their intervals are multiples of the interval of `all`."""
 
 
-class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
-    """The name of a test's profile, and the `nemesis` and `tuning` that the user asked for before it was applied."""
+class Swarm(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The name of a test's profile, and the values that the user asked for before it was applied.
+
+    Only the profiles of `harness.explore` change the last three.
+    """
 
     profile: Word
     nemesis: tuple[NemesisSpec, ...]
     tuning: str | None
+    rate: float | None = None
+    concurrency: int | None = None
+    operation_timeout_s: float | None = None
 
 
 class Profile(Struct, frozen=True):
@@ -170,7 +176,7 @@ def _draw_one(choices: Choices, specs: Sequence[NemesisSpec], random: Random) ->
     return [replace(drawn, interval_s=interval_s, named=False) if spec.name == drawn.name else spec for spec in specs]
 
 
-def describe_profile(swarm: Swarm, specs: Sequence[NemesisSpec]) -> str:
+def describe_profile(name: str, specs: Sequence[NemesisSpec]) -> str:
     """Return a line that names the profile and the faults whose options were drawn."""
     drawn = ", ".join(format_spec(spec) for spec in specs if spec.is_drawn)
-    return f"this seed has the profile {swarm.profile}{drawn and f', with {drawn}'}"
+    return f"this seed has the profile {name}{drawn and f', with {drawn}'}"

@@ -13,9 +13,10 @@ from splitbrain.harness import options
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.explore import profiles
+from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_schedule_problems
-from splitbrain.harness.nemesis.fault import ON
+from splitbrain.harness.nemesis.fault import TRIGGERS
 from splitbrain.harness.nemesis.faults.disk import MODEL
 from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_nemesis
 from splitbrain.harness.nemesis.scenario import (
@@ -28,6 +29,7 @@ from splitbrain.harness.options import MAX_SECONDS, MIN_INTERVAL_S
 from splitbrain.harness.replay.command import user_code_flags
 from splitbrain.harness.systems import SYSTEMS, can_simulate
 from splitbrain.harness.test import (
+    MAX_OPERATIONS,
     MAX_SEED,
     MIN_NODES_FOR_LASTING_FAULT,
     TIMEOUT_FIELDS,
@@ -37,9 +39,6 @@ from splitbrain.harness.test import (
 )
 from splitbrain.harness.workloads import WORKLOADS, is_served
 from splitbrain.harness.workloads.pace import MIN_WRITERS
-
-MAX_OPERATIONS = 100_000_000
-"""The limit per run. Simulating that many operations takes a day, and their history takes 20 GB."""
 
 
 def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
@@ -67,12 +66,30 @@ def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
         errors += _find_support_problems(test)
     if not errors and test.scenario is not UNSET:
         errors += islice(_find_scenario_problems(test, test.scenario, custom), 1)
+    errors += _find_exploration_problems(test, custom) if not errors else []
     errors += [problem for window in test.schedule or () for problem in _find_window_problems(window, test.nodes)]
     if errors:
         raise UsageError("; ".join(errors))
     if test.swarm is not UNSET:
         validate_test(test.as_requested, runs_own_code=runs_own_code)
     return test
+
+
+def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> Iterator[str]:
+    """Validate what the test asks of exploration and of crash points. `custom` is as in `parse_nemesis`."""
+    if test.environment == "sim" and test.names_points:
+        yield "the simulator has no crash points; use --env local or docker"
+    if not test.explore:
+        return
+    if test.is_scripted:
+        yield "--nemesis explore: it cannot be combined with `scenario`, `schedule` or `operations`"
+    if test.profile not in (None, *profiles.PROFILES):
+        yield f"swarm: unknown profile {short(str(test.profile))}"
+    if custom is not None:
+        yield from profiles.find_name_problems(test.explore, [*FAULTS, *custom])
+        system = SYSTEMS.find(test.system)
+        for name in sorted({*system.exclude_faults} - {*FAULTS, *custom}):
+            yield f"--system {system.name}: exclude_faults: unknown fault {short(name)}; see `splitbrain nemesis`"
 
 
 def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[str] | None) -> Iterator[str]:
@@ -165,7 +182,7 @@ def _find_operation_problems(test: Test) -> Iterator[str]:
 def _find_window_problems(window: FaultWindow, nodes: Sequence[str]) -> list[str]:
     """Validate a scheduled fault, and return the error messages: unsafe characters, huge numbers or unknown nodes."""
     where = f"schedule: {short(window.fault)} at {window.begin_ns / 1e9:g} s"
-    asked = {key: value for key, value in window.asked.items() if key != ON}  # a pattern has its own rules
+    asked = {key: value for key, value in window.asked.items() if key not in TRIGGERS}  # patterns have their rules
     values = [*_walk_scalars(asked), *_walk_scalars(window.resolved or {})]
     unsafe = next((value for value in values if not _is_safe_value(value)), None)
     errors = [] if unsafe is None else [f"{where}: invalid value {short(repr(unsafe))}"]

@@ -26,6 +26,7 @@ from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.observations import PointRow, Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.checks.points import describe_missed_point, list_point_rows, name_point
 from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Origin
@@ -109,7 +110,9 @@ def judge(
     Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
     take long.
     """
-    faults = fault_rows(events)
+    faults: Sequence[FaultRow] = fault_rows(events)
+    if observations.is_first_start:  # no client can be answered before there is a cluster
+        faults = [msgspec.structs.replace(row, unanswered=False) for row in faults]
     on_violation = on_violation if observations.layer_failure is None else lambda: None
     exits = find_unexplained_exits(observations.exits or (), recorded_faults(events))
     cluster_checks = _check_cluster(test, observations, events, exits)
@@ -122,7 +125,7 @@ def judge(
         "nemesis": _check_requested_faults(test, observations, faults, events),
         "stats": _check_bypass(test, events) or check_stats(test, events, observations.blocking),
     }
-    checks = _amend_checks(checks, test, observations, events, exits)
+    checks = name_point(_amend_checks(checks, test, observations, events, exits), faults, observations.rounds)
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
@@ -150,6 +153,8 @@ def judge(
         system_version=observations.system_version,
         programs=observations.programs,
         rounds=observations.rounds or UNSET,
+        points=UNSET if observations.points is None else list_point_rows(observations.points, faults),
+        profile=test.profile or UNSET,
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
     )
 
@@ -166,7 +171,7 @@ def _amend_checks(
         checks["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.stray_data}")
     if observations.layer_failure is not None:
         checks = _withdraw_violations(checks, observations.layer_failure)
-    return checks | _check_completeness(observations, checks)
+    return checks | _check_completeness(test, observations, checks)
 
 
 def _list_layers(test: Test) -> list[str]:
@@ -200,7 +205,7 @@ def _list_main_phase_ends(test: Test, observations: RunObservations) -> Sequence
     return observations.main_phase_ends_ns or [(observations.began_ns or 0) + int(test.time_limit_s * 1e9)]
 
 
-def _check_completeness(observations: RunObservations, checks: Mapping[str, Check]) -> dict[str, Check]:
+def _check_completeness(test: Test, observations: RunObservations, checks: Mapping[str, Check]) -> dict[str, Check]:
     """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
     rows, rounds = {}, observations.rounds
     is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
@@ -210,7 +215,7 @@ def _check_completeness(observations: RunObservations, checks: Mapping[str, Chec
     elif observations.ended_early_ns is not None:
         seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
         rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
-    elif rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
+    elif test.scenario and rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
         cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
         rows["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {cause}")
     return rows
@@ -246,8 +251,12 @@ def _check_requested_faults(
 ) -> Check:
     """Return the row that says whether each fault of the test that is possible here took effect."""
     names = [*{spec.name: None for spec in test.nemesis if not is_skipped(spec.name, observations.skipped)}]
+    if test.profile and test.has_rounds and faults:  # episodes use only some of the faults
+        names = [*{row.fault: None for row in faults}]
     named = {spec.name for spec in test.nemesis if spec.named}
     patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
+    if (missed := describe_missed_point(test, faults)) is not None:
+        return Check(Verdict.UNKNOWN, f"inconclusive: {missed}")
     check = check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED
     counted = [fault for fault, row in zip(recorded_faults(events), faults, strict=True) if not row.unanswered]
     for spec in list_alternatives(test.nemesis) if check.verdict is Verdict.VALID else ():

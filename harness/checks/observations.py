@@ -23,12 +23,14 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
     """One round of a scenario. Times are in seconds since the start of the run, and `end` is after its final reads.
 
     `nodes` lists the leader and then the followers, if the system has a leader. `problem` says why a step failed.
+    `steps` repeat the round, if it has others than the test's scenario: they were drawn, or name the points reached.
     """
 
     begin: Second
     end: Second
     nodes: tuple[Node, ...] = ()
     problem: str | None = None
+    steps: tuple[str, ...] = ()
 
 
 class RunObservations(msgspec.Struct):
@@ -54,6 +56,8 @@ class RunObservations(msgspec.Struct):
     - `stray_data`: where a node keeps data that the power failures did not reach.
     - `custom_checks`: the row of each of the adapter's checks.
     - `rounds`: the rounds of a scenario so far.
+    - `is_first_start`: whether the faults hit the first start. An earlier cluster has then served clients without them.
+    - `points`: how often the nodes came to each crash point; None without the disk layer.
     - `ended_early_ns`: when `--fail-fast` saw a violation.
     - `main_phase_ends_ns`: when each main phase ended, if the time limit did not decide that.
     - `programs` and `system_version`: what the nodes run, which is found out once the cluster has formed.
@@ -83,6 +87,8 @@ class RunObservations(msgspec.Struct):
     stray_data: str | None = None
     custom_checks: Mapping[str, Check] = {}
     rounds: Sequence[Round] = ()
+    is_first_start: bool = False
+    points: Mapping[str, int] | None = None
     ended_early_ns: int | None = None
     main_phase_ends_ns: Sequence[int] = ()
     programs: Mapping[Node, Program] = {}

@@ -49,7 +49,8 @@ def _check_liveness(test: Test, observations: RunObservations, events: Sequence[
             return Check(Verdict.UNKNOWN, f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}")
     if observations.interference is not None:
         return Check(Verdict.UNKNOWN, f"recovery was not tested: {observations.interference}")
-    if (observations.unrecovered or observations.unserved) and not has_served_before_faults(events):
+    has_served = observations.is_first_start or has_served_before_faults(events)
+    if (observations.unrecovered or observations.unserved) and not has_served:
         problem = observations.unrecovered or f"{len(observations.unserved or ())} keys were not served"
         return Check(Verdict.UNKNOWN, _describe_never_served(test, problem, events))
     if observations.unserved and not observations.unrecovered and (failed := find_never_answered(events)):

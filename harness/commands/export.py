@@ -100,6 +100,8 @@ def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
     evidence of its fault, without which the test could not pass.
     """
     scheduled = validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)
+    if artefact.scenario:
+        test = validate_test(with_scenario(test, artefact.scenario), runs_own_code=True)
     if test.scenario:
         return msgspec.structs.replace(
             fix_tuning(test), time_limit_s=max(test.time_limit_s, MIN_TIME_LIMIT_S), drop_data=UNSET

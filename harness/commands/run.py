@@ -38,14 +38,15 @@ def run_command(
 
     Exits with 0 if every check passes (valid), 1 if any fails (invalid), 2 if the result is unknown.
     """
-    steps = None
+    steps, given = None, select_given(options)
     if scenario is not None:
-        refuse_replaced_options(given := select_given(options))
+        refuse_replaced_options(given)
         steps, merged = load_scenario(scenario, given)
         options = {**options, **merged}
     environment, reason = choose(options["env"])
     test_options = Options(**{**options, "env": environment})
-    test = define(test_options, random.SystemRandom().randrange(1 << 31) if seed is None else seed, scenario=steps)
+    seed = random.SystemRandom().randrange(1 << 31) if seed is None else seed
+    test = define(test_options, seed, scenario=steps, given=given)
     require_possible(test)
     terminal = Terminal(json)
     if options["env"] != environment:

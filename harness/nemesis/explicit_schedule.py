@@ -18,6 +18,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
+from splitbrain.harness.nemesis.fault import AT
 from splitbrain.harness.nemesis.history import (
     OVERTIME,
     RESOLVED,
@@ -65,7 +66,7 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
     @property
     def has_trigger(self) -> bool:
-        """Whether the fault waits for a trace event or a log line."""
+        """Whether the fault waits for a trace event, a log line or a crash point."""
         return fault_type(self.fault).has_trigger(self.asked)
 
 
@@ -113,7 +114,8 @@ def _fault_to_window(fault: RecordedFault, origin_ns: int, lasting: bool) -> Fau
     # A restart may end immediately, but a window must end after it begins.
     stopped_ns = fault.lifted_ns if fault.lifted_ns is not None or stop is None else stop.invoked_ns
     end_ns = None if stopped_ns is None else max(stopped_ns - origin_ns, begin_ns + 1)
-    return FaultWindow(fault.name, begin_ns, end_ns, fault.asked, begun.resolved, lasting)
+    asked = {**fault.asked, AT: begun.point.pattern} if begun.point else fault.asked
+    return FaultWindow(fault.name, begin_ns, end_ns, asked, begun.resolved, lasting)
 
 
 def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[str] | None = ()) -> list[str]:

@@ -23,10 +23,16 @@ from splitbrain.harness.nemesis.units import Parameter
 ON: Final = "on"
 """The option of any fault that gives a regular expression: the fault is injected when a node logs a matching line."""
 
+AT: Final = "at"
+"""The same for crash points: the fault is injected while a node is held at a matching one."""
+
+TRIGGERS: Final = (ON, AT)
+
 NODES: Final = "nodes"
 """The key of a request that names the nodes to hit, instead of leaving that to its target."""
 
-_MAX_PATTERN_LENGTH = 200
+_MAX_PATTERN_LENGTH = {ON: 200, AT: 700}
+"""A pattern must be able to spell out the longest point."""
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct):
@@ -98,6 +104,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """A seed for the fault's random choices, so that they do not depend on the faults that came before."""
     nodes: tuple[str, ...] | None = None
     """The nodes to hit, if a scenario has chosen them. They replace the target."""
+    at: str | None = None
+    """The pattern of the crash points at which the fault is injected."""
 
     @classmethod
     def from_request(cls, request: Mapping[str, object]) -> Self:
@@ -107,12 +115,13 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     @classmethod
     def find_problem(cls, request: Mapping[str, object]) -> str | None:
         """Validate a complete request. Return an error message, or None if it is valid."""
-        if ON in request and (problem := cls.find_trigger_problem(request[ON])):
+        triggers = [key for key in TRIGGERS if key in request]
+        if problem := next(filter(None, (cls.find_trigger_problem(request[key], key) for key in triggers)), None):
             return problem
         for choice, options in cls.choices.items():
-            if request.get(choice) not in [*options, *([SOURCE] if ON in request and choice == cls.aim() else [])]:
+            if request.get(choice) not in [*options, *([SOURCE] if triggers and choice == cls.aim() else [])]:
                 return f"{choice} must be one of {', '.join(options)}"
-        known = {"draw", ON, NODES, *cls.choices, *cls.parameters, *cls.text_parameters}
+        known = {"draw", *TRIGGERS, NODES, *cls.choices, *cls.parameters, *cls.text_parameters}
         if unknown := [name for name in request if name not in known]:
             return f"unknown parameter {short(unknown[0])}"
         try:
@@ -132,22 +141,26 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
         return request.get(cls.aim() or "")
 
     @classmethod
-    def find_trigger_problem(cls, pattern: object) -> str | None:
-        """Return why log lines that match this pattern cannot trigger the fault, or None if they can."""
+    def find_trigger_problem(cls, pattern: object, key: str = ON) -> str | None:
+        """Return why this pattern cannot be the value of `key`, one of `TRIGGERS`, or None if it can."""
         if cls.is_triggered:
-            return f"{cls.name} is triggered by traces, so it cannot have {ON}="
-        if not isinstance(pattern, str) or not 0 < len(pattern) <= _MAX_PATTERN_LENGTH or not pattern.isprintable():
-            return f"{ON}= takes a regular expression of 1 to {_MAX_PATTERN_LENGTH} printable characters"
+            return f"{cls.name} is triggered by traces, so it cannot have {key}="
+        if (
+            not isinstance(pattern, str)
+            or not 0 < len(pattern) <= _MAX_PATTERN_LENGTH[key]
+            or not pattern.isprintable()
+        ):
+            return f"{key}= takes a regular expression of 1 to {_MAX_PATTERN_LENGTH[key]} printable characters"
         try:
             re.compile(pattern)
         except (re.error, OverflowError) as error:
-            return f"{ON}= is not a regular expression: {error}"
+            return f"{key}= is not a regular expression: {error}"
         return None
 
     @classmethod
     def has_trigger(cls, request: Mapping[str, object]) -> bool:
-        """Return whether the requested fault waits for a trace event or a log line, instead of recurring."""
-        return cls.is_triggered or ON in request
+        """Return whether the requested fault waits for a trace event, a log line or a point, instead of recurring."""
+        return cls.is_triggered or ON in request or AT in request
 
     @classmethod
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:

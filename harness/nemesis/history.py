@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.points import Point
 
 Evidence = Mapping[str, object]
 """The measurements that prove a fault, usually by node. Nodes without evidence are listed under the key "unseen"."""
@@ -54,7 +55,7 @@ class Begun(Struct, frozen=True):
 
     `asked` is the request, `resolved` is the injection, and `description` describes the injection. `evidence` is None
     if there was none within a second; `believed_ms` is the time that it took to prove the fault. `leaders` and `term`
-    were observed just before the injection.
+    were observed just before the injection. `point` is set if a node was held there until the fault had been applied.
     """
 
     asked: Mapping[str, object] = {}
@@ -66,6 +67,7 @@ class Begun(Struct, frozen=True):
     believed_ms: float | None = None
     leaders: tuple[Node, ...] = ()
     term: int = 0
+    point: Point | UnsetType = UNSET
 
 
 class Skipped(Struct, frozen=True):

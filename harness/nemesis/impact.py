@@ -14,6 +14,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.history import Ended, Evidence, RecordedFault, is_proved, recorded_faults
 from splitbrain.harness.nemesis.option import format_fault
 from splitbrain.harness.systems.client import is_answer
@@ -56,6 +57,7 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     `asked` is the request in `--nemesis` syntax, and `resolved` describes the injection. `trouble` is the error if the
     fault could not be applied. `lost` describes any part that ended before it was undone. A fault is `unanswered` if no
     client got a reply during it, or shortly before or after: the cluster was already down, so the fault does not count.
+    `point` is the crash point at which a node was held when the fault was injected.
     """
 
     fault: str
@@ -70,6 +72,7 @@ class FaultRow(Struct, frozen=True, kw_only=True):
     trouble: str | None = None
     lost: str | None = None
     unanswered: bool = False
+    point: Point | UnsetType = UNSET
 
     @property
     def proved(self) -> bool:
@@ -105,6 +108,7 @@ def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
         trouble=fault.start.error,
         lost=ended.lost,
         unanswered=not impact.has_answer_around(begin_ns, None if stop is None else stop.completed_ns),
+        point=begun.point,
     )
 
 

@@ -12,11 +12,12 @@ import msgspec
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
-from splitbrain.harness.nemesis.fault import NODES, ON, Fault
+from splitbrain.harness.nemesis.fault import AT, NODES, ON, TRIGGERS, Fault
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.nemesis.units import format_number
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.faults import FAULT_NAME, list_custom_faults
+from splitbrain.harness.untrusted import WORD, Word
 
 ALL = "all"
 NONE = "none"
@@ -25,8 +26,8 @@ DEFAULT = "partition,clock,kill,pause"
 """The faults of a run without `--nemesis`, as far as they are possible and need no layer."""
 _INTERVAL = "interval"
 _LASTING = "lasting"
-_QUOTED_PATTERN = rf"\b{ON}=/(?:\\.|[^/\\])*/(?=[,:]|\s*$)"
-"""The option `on=/PATTERN/`, in which commas and colons separate nothing."""
+_QUOTED_PATTERN = rf"\b(?:{ON}|{AT})=/(?:\\.|[^/\\])*/(?=[,:]|\s*$)"
+"""The option `on=/PATTERN/` or `at=/PATTERN/`, in which commas and colons separate nothing."""
 
 
 class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -53,6 +54,17 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def needs_own_disk(self) -> bool:
         """Whether the fault may fill a disk, so that each node needs a separate one."""
         return fault_type(self.name).needs_own_disk(self.given)
+
+
+class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """What `explore:power:points,-clock` asks for: only these `profiles`, if any, and no `excluded` fault or profile.
+
+    `given` names the options that the user has chosen, and that a profile must therefore keep.
+    """
+
+    profiles: tuple[Word, ...] = ()
+    excluded: tuple[Word, ...] = ()
+    given: tuple[Word, ...] = ()
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------
@@ -82,20 +94,27 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     items = [item.strip() for item in _split(text, ",")]
     if not any(items):  # probably an unset shell variable: a test without faults must be explicit
         raise UsageError(f"--nemesis {text!r}: no fault; {_list_choices(custom)}")
+    if (exploration := parse_exploration(text, custom)) is not None:
+        items = [item for item in items if not item.startswith("-")]
     for item in items:
         try:
             specs += _parse_item(item, interval_s, custom)
         except UsageError as problem:
-            if custom is not None or item.partition(":")[0] in (*FAULTS, ALL):
+            if custom is not None or item.partition(":")[0] in (*FAULTS, ALL, EXPLORE) or item.startswith("-"):
                 problems.append(str(problem))
     # A fault that is named beside `all` replaces the one that `all` selects.
     named = {spec.name for spec in specs if spec.named}
     specs = [spec for spec in specs if spec.named or spec.name not in named]
     problems += _find_duplicates(specs)
+    if exploration is not None:
+        problems += [f"--nemesis {name}: it is both named and excluded" for name in named & {*exploration.excluded}]
+        specs = [spec for spec in specs if spec.name not in exploration.excluded]
+    if sum(AT in spec.given for spec in specs) > 1:
+        problems.append(f"--nemesis {text}: only one fault can have {AT}=; a scenario can inject several at a point")
     if lasting_problem := find_lasting_problem(specs):
         problems.append(f"--nemesis {text}: {lasting_problem}")
-    if problems and re.search(rf":{ON}=[^/][^,:]*[,:]", text):
-        problems.append(f"if a pattern contains a comma or a colon, write {ON}=/PATTERN/")
+    if problems and (unquoted := re.search(rf":({ON}|{AT})=[^/][^,:]*[,:]", text)):
+        problems.append(f"if a pattern contains a comma or a colon, write {unquoted[1]}=/PATTERN/")
     if problems:
         raise UsageError("; ".join(problems))
     return tuple(specs)
@@ -104,6 +123,21 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
 def is_exploring(text: str | None) -> bool:
     """Return whether this value of `--nemesis` has the item `explore`."""
     return any(item.strip().partition(":")[0] == EXPLORE for item in _split(text or "", ","))
+
+
+def parse_exploration(text: str, custom: Collection[str] | None = ()) -> Exploration | None:
+    """Return what the item `explore` and the items such as `-clock` ask for. Raises `UsageError`."""
+    items = [item.strip().split(":") for item in _split(text, ",")]
+    if not is_exploring(text) or EXPLORE in (custom or ()):  # an adapter's own fault keeps its name
+        return None
+    if sum(name in (ALL, NONE, EXPLORE) for name, *_ in items) > 1:
+        raise UsageError(f"--nemesis {text}: give only one of {EXPLORE}, {ALL} and {NONE}")
+    profiles = [word for name, *words in items if name == EXPLORE for word in words if _INTERVAL not in word]
+    excluded = [":".join(words)[1:] for words in items if words[0].startswith("-")]
+    for name in (*profiles, *excluded):
+        if not re.search(WORD, name):
+            raise UsageError(f"--nemesis {text}: {name!r} is not the name of a profile or of a whole fault")
+    return Exploration(tuple(profiles), tuple(excluded))
 
 
 def list_alternatives(specs: Sequence[NemesisSpec]) -> list[NemesisSpec]:
@@ -144,7 +178,7 @@ def _split(text: str, separator: str) -> list[str]:
 
 
 def _list_choices(custom: Collection[str] | None) -> str:
-    return f"choose from {', '.join([*sort_fault_names([*FAULTS, *(custom or ())]), ALL, NONE])}"
+    return f"choose from {', '.join([*sort_fault_names([*FAULTS, *(custom or ())]), ALL, EXPLORE, NONE])}"
 
 
 def _parse_item(item: str, interval_s: float, custom: Collection[str] | None) -> list[NemesisSpec]:
@@ -154,6 +188,10 @@ def _parse_item(item: str, interval_s: float, custom: Collection[str] | None) ->
     name, *words = _split(item, ":")
     if name == ALL:
         return _parse_all(words, interval_s, custom or ())
+    if name == EXPLORE and name not in (custom or ()):
+        return _parse_all([word for word in words if _INTERVAL in word], interval_s, custom or ())
+    if name.startswith("-"):
+        raise UsageError(f"--nemesis {item}: a fault can be excluded only from {EXPLORE}, as in {EXPLORE},{item}")
     if not is_known_fault(name, custom):
         raise UsageError(f"--nemesis {name}: unknown fault; {_list_choices(custom)}")
     lasting = _LASTING in words
@@ -163,8 +201,8 @@ def _parse_item(item: str, interval_s: float, custom: Collection[str] | None) ->
         raise UsageError(f"--nemesis {item}: {error}") from error
     interval = options.pop(_INTERVAL, interval_s)
     assert isinstance(interval, float | int)
-    if lasting and ON in options:
-        raise UsageError(f"--nemesis {item}: a {_LASTING} fault begins at the end of the run, so it cannot have {ON}=")
+    if lasting and (key := next((key for key in TRIGGERS if key in options), None)):
+        raise UsageError(f"--nemesis {item}: a {_LASTING} fault begins at the end of the run, so it cannot have {key}=")
     if lasting and not fault_type(name).is_tolerable(options):
         examples = "such as kill:leader, pause:minority or packets:delay=50ms"
         raise UsageError(f"--nemesis {item}: only faults that any cluster must tolerate can be {_LASTING}, {examples}")
@@ -192,8 +230,10 @@ def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | 
         if key in options:
             raise ValueError(f"duplicate {key}")
         options[key] = value
-    if fault.find_target(options) == SOURCE and ON not in options:
-        raise ValueError(f"{SOURCE} is the node that logged a line, so it needs {ON}=PATTERN")
+    if fault.find_target(options) == SOURCE and not options.keys() & TRIGGERS:
+        raise ValueError(f"{SOURCE} is the node that triggers the fault, so it needs {ON}=PATTERN or {AT}=PATTERN")
+    if ON in options and AT in options:
+        raise ValueError(f"a fault has one trigger; leave out {ON}= or {AT}=")
     if implied := _implied_kind(fault, options):
         options.setdefault("kind", implied)
     if conflict := fault.find_conflict(options):
@@ -217,7 +257,7 @@ def _parse_option(fault: type[Fault], word: str) -> tuple[str, str | float]:
         return choice, word
     if name == _INTERVAL:
         return name, _parse_interval(text)
-    if name == ON:
+    if name in TRIGGERS:
         return name, _parse_pattern(fault, word)
     if name in fault.text_parameters and text:
         return name, text
@@ -227,20 +267,20 @@ def _parse_option(fault: type[Fault], word: str) -> tuple[str, str | float]:
 
 
 def _parse_pattern(fault: type[Fault], word: str) -> str:
-    """Return the regular expression in `on=PATTERN` or `on=/PATTERN/`. Raises ValueError."""
-    pattern = word.removeprefix(f"{ON}=")
+    """Return the regular expression in an option such as `on=PATTERN` or `at=/PATTERN/`. Raises ValueError."""
+    key, _, pattern = word.partition("=")
     if re.fullmatch(_QUOTED_PATTERN, word):
         pattern = pattern[1:-1]
     pattern = re.sub(r"\\(.)", lambda escape: "/" if escape[1] == "/" else escape[0], pattern)
-    if problem := fault.find_trigger_problem(pattern):
+    if problem := fault.find_trigger_problem(pattern, key):
         raise ValueError(problem)
     return pattern
 
 
-def _format_pattern(pattern: str) -> str:
+def _format_pattern(key: str, pattern: str) -> str:
     """Return the option that `_parse_pattern` reads back, with each unescaped slash escaped."""
     escaped = re.sub(r"\\.|/", lambda match: "\\/" if match[0] == "/" else match[0], pattern)
-    return f"{ON}=/{escaped}/"
+    return f"{key}=/{escaped}/"
 
 
 def _parse_interval(text: str) -> float:
@@ -257,18 +297,20 @@ def _format_usage(fault: type[Fault]) -> str:
     words = [f"{choice} {'|'.join(words)}" for choice, words in fault.choices.items()]
     numbers = [f"{name}={parameter.example}" for name, parameter in fault.parameters.items()]
     texts = [f"{name}={example}" for name, example in fault.text_parameters.items()]
-    trigger = [] if fault.is_triggered else [f"{ON}=/LOG PATTERN/"]
+    trigger = [] if fault.is_triggered else [f"{ON}=/LOG PATTERN/", f"{AT}=/POINT PATTERN/"]
     return f"{fault.name} takes {', '.join([*words, *numbers, *texts, *trigger, 'interval=SECONDS'])}"
 
 
 # -- writing -----------------------------------------------------------------------------------------------------------
 
 
-def format_nemesis(specs: Sequence[NemesisSpec]) -> str:
-    """Return the list that `parse_nemesis` reads back."""
-    items = (
-        format_spec(spec) if spec.named else f"{ALL}:{_INTERVAL}={format_number(spec.interval_s)}" for spec in specs
-    )
+def format_nemesis(specs: Sequence[NemesisSpec], exploration: Exploration | None = None) -> str:
+    """Return the list that `parse_nemesis` and `parse_exploration` read back."""
+    every = ALL if exploration is None else ":".join([EXPLORE, *exploration.profiles])
+    items = [
+        format_spec(spec) if spec.named else f"{every}:{_INTERVAL}={format_number(spec.interval_s)}" for spec in specs
+    ]
+    items += [f"-{name}" for name in exploration.excluded] if exploration else []
     return ",".join(dict.fromkeys(items)) or NONE
 
 
@@ -286,8 +328,8 @@ def format_fault(name: str, request: Mapping[str, object]) -> str:
     for key, value in request.items():
         if NODES in request and key == fault.aim() and value not in fault.shapes_for_nodes:
             continue  # the named nodes replace it
-        if key == ON:
-            words.append(_format_pattern(str(value)))
+        if key in TRIGGERS:
+            words.append(_format_pattern(key, str(value)))
         elif isinstance(value, str):
             words.append(f"{key}={value}" if key in fault.text_parameters else value)
         elif key in fault.parameters and isinstance(value, int | float):

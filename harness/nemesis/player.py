@@ -1,92 +1,156 @@
-"""Executes the steps of a scenario (`nemesis.scenario`) through the nemesis, once per round."""
+"""Executes the steps of a scenario (`nemesis.scenario`) through the nemesis, one round at a time."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from random import Random
 
-from splitbrain.harness.environments.base import FaultActions, Node
+from msgspec import Struct
+from msgspec.structs import replace
+
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.points import Point, PointWatch
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.fault import NODES, ON
+from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
+from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.random_schedule import MAX_EXTENSION_S, random_request
-from splitbrain.harness.nemesis.scenario import PREVIOUS, Roles, Start, Step, Stop, Wait, WaitForLog
+from splitbrain.harness.nemesis.scenario import (
+    PREVIOUS,
+    Roles,
+    Start,
+    Step,
+    Stop,
+    Wait,
+    WaitForLeader,
+    WaitForLog,
+    WaitForPoint,
+    WaitForUpdate,
+)
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
-from splitbrain.harness.nemesis.watchers import LogWatcher
+from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
+from splitbrain.harness.systems.cluster import Cluster
 
 _POLL_S = 0.1
+
+_AFTER_START_S = 1.0
+"""How long a node still counts as starting once it answers. It may be catching up."""
 
 
 class _StepFailedError(Exception):
     """A step could not be carried out; the message says why."""
 
 
-class ScenarioPlayer:
-    """Plays the steps until `close` is called. `faults` has one entry for each `start` step, in order.
+class Script(Struct, frozen=True):
+    """The steps of a round. They pass by the `skipped` points. If `is_watched`, the first one's watch has begun."""
 
-    Once `is_cancelled()` is true, no further step begins.
+    steps: Sequence[Step]
+    skipped: tuple[str, ...] = ()
+    is_watched: bool = False
+
+
+class Played(Struct):
+    """What became of a script. `problem` says why a step failed.
+
+    `steps` repeat the round: they wait for exactly the points that were reached, and end before one that was not.
+    `point` is the last at which a fault was injected. `passed` has all points that the last wait for one saw.
+    """
+
+    steps: list[Step] = []
+    problem: str | None = None
+    point: Point | None = None
+    passed: Sequence[str] = ()
+    has_missed: bool = False
+
+
+class ScenarioPlayer:
+    """Plays scripts until `close` is called. Once `is_cancelled()` is true, no further step begins.
+
+    `patterns` are those of all log lines that a step may wait for. `find_fault` returns the fault of a `start` step.
+    `watch_updates` returns a function that says whether an update has been invoked and has succeeded since.
     """
 
     def __init__(
         self,
-        environment: FaultActions,
+        cluster: Cluster,
         nemesis: Nemesis,
-        steps: Sequence[Step],
-        faults: Sequence[RecurringFault],
+        patterns: Collection[str],
+        find_fault: Callable[[NemesisSpec], RecurringFault],
+        watch_updates: Callable[[], Callable[[], bool]],
         random: Random,
         is_cancelled: Callable[[], bool],
     ) -> None:
-        self._environment = environment
-        self._nemesis = nemesis
-        self._steps = steps
-        self._faults = dict(zip((i for i, step in enumerate(steps) if isinstance(step, Start)), faults, strict=True))
-        self._random = random
-        self._is_cancelled = is_cancelled
-        self._logs = LogWatcher(environment, {step.pattern for step in steps if isinstance(step, WaitForLog)})
+        self._cluster, self._environment, self._nemesis = cluster, cluster.environment, nemesis
+        self._find_fault, self._watch_updates = find_fault, watch_updates
+        self._random, self._is_cancelled = random, is_cancelled
+        self._logs = LogWatcher(self._environment, patterns)
+        self._points = PointWatcher(self._environment, random)
         self._roles: dict[str, tuple[Node, ...]] = {}
         self._active: list[str] = []
+        self._played = Played()
 
-    async def play(self, roles: Mapping[str, tuple[Node, ...]]) -> str | None:
+    async def play(self, script: Script, roles: Mapping[str, tuple[Node, ...]]) -> Played:
         """Execute the steps, and then stop the faults that are still active. Lasting faults are left to the runner.
 
-        If a step fails, the later ones are skipped, and the return value says why.
+        If a step fails, the later ones are skipped.
         """
-        self._roles, problem = dict(roles), None
+        self._roles, self._played = dict(roles), Played(list(script.steps))
         trigger, previous_began_ns = None, self._environment.now_ns()
-        for index, step in enumerate(self._steps):
+        for index in range(len(script.steps)):
             if self._is_cancelled():
-                return None
+                break
             began_ns = self._environment.now_ns()
             try:
-                trigger = await self._execute(index, step, trigger, previous_began_ns)
+                trigger = await self._execute(script, index, trigger, previous_began_ns)
             except _StepFailedError as error:
-                problem = f"step {index + 1}: {error}"
+                self._played.problem = f"step {index + 1}: {error}"
                 break
             previous_began_ns = began_ns
+        await self._points.end()
         while self._active and not self._is_cancelled():
             await self._stop(self._active[0])
-        return problem
+        return self._played
 
     def close(self) -> None:
         """Unsubscribe from the logs."""
         self._logs.close()
 
-    async def _execute(self, index: int, step: Step, trigger: Trigger | None, since_ns: int) -> Trigger | None:
-        """Execute one step, and return the log line if it waited for one. `trigger` is that of the previous step."""
+    async def _execute(self, script: Script, index: int, trigger: Trigger | None, since_ns: int) -> Trigger | None:
+        """Execute one step, given the trigger that the one before it left. Return the trigger for the next.
+
+        A line triggers only the next step. A node stays at its point until a step waits for something.
+        """
+        step, following = script.steps[index], script.steps[index + 1 : index + 2]
+        if not isinstance(step, Start | Stop):
+            await self._points.release()
+        elif following and isinstance(following[0], WaitForPoint):  # this step is what leads to the point
+            await self._points.watch(self._build_watch(following[0], script))
         match step:
             case Wait(seconds):
-                deadline_ns = self._deadline_ns(seconds)
-                while await self._pause_before(deadline_ns):
-                    pass
+                await self._wait_until(lambda: False, seconds)
             case WaitForLog():
                 return await self._wait_for_log(step, since_ns)
+            case WaitForPoint():
+                return await self._wait_for_point(step, script, index)
+            case WaitForLeader(seconds):
+                await self._wait_for_leader(seconds)
+            case WaitForUpdate(seconds) if not await self._wait_until(self._watch_updates(), seconds):
+                raise _StepFailedError(f"no update succeeded within {seconds:g} s")
             case Start(spec, roles) if not spec.lasting:
-                await self._start(self._faults[index], roles, trigger)
+                await self._start(self._find_fault(spec), roles, trigger)
             case Stop(name):
                 await self._stop(name)
-        return None
+        return trigger if trigger and trigger.point and isinstance(step, Start | Stop) else None
+
+    async def _wait_until(self, condition: Callable[[], bool], seconds: float) -> bool:
+        """Return whether the condition holds within that time, or the round is cancelled."""
+        deadline_ns = self._deadline_ns(seconds)
+        while not condition():
+            if not await self._pause_before(deadline_ns):
+                return self._is_cancelled()
+        return True
 
     async def _wait_for_log(self, step: WaitForLog, since_ns: int) -> Trigger | None:
         """Wait for the line. It may have come since the previous step began, because that step is what causes it."""
@@ -101,13 +165,63 @@ class ScenarioPlayer:
                 raise _StepFailedError(f"{', '.join(nodes)} logged {missing} within {step.seconds:g} s")
         return None
 
+    def _build_watch(self, step: WaitForPoint, script: Script) -> PointWatch:
+        """Return the step's watch. Before a step has chosen the nodes of `previous`, they may be any."""
+        nodes = self._environment.nodes if PREVIOUS in step.roles else self._find_nodes(step.roles)
+        return PointWatch(nodes, step.pattern, script.skipped)
+
+    async def _wait_for_point(self, step: WaitForPoint, script: Script, index: int) -> Trigger | None:
+        watch = PointWatch(self._find_nodes(step.roles), step.pattern, script.skipped)
+        if not (isinstance(script.steps[index - 1], Start | Stop) if index else script.is_watched):
+            await self._points.watch(watch)
+        deadlines_ns = [self._deadline_ns(step.seconds)]
+
+        def is_over() -> bool:
+            return self._environment.now_ns() >= min(deadlines_ns) or self._is_cancelled()
+
+        async def wait_for_start() -> None:
+            while not is_over() and not await self._have_started(watch.nodes):
+                await self._environment.sleep(_POLL_S)
+            deadlines_ns.append(self._deadline_ns(_AFTER_START_S))
+
+        if step.while_starting:  # in a task of its own, because a node that is held may not answer
+            self._environment.spawn(wait_for_start())
+        trigger = await self._points.wait_for_trigger(watch, is_over)
+        deadlines_ns.append(0)
+        self._played.passed = self._points.passed
+        if trigger is not None and trigger.point is not None:
+            self._roles[SOURCE] = (trigger.node,)
+            self._played.steps[index] = replace(step, pattern=trigger.point.pattern)
+        elif not self._is_cancelled():
+            self._played.steps[index:], self._played.has_missed = [], True
+            when = "while starting" if step.while_starting else f"within {step.seconds:g} s"
+            missing = f"no {'new ' if script.skipped else ''}point that matches /{short(step.pattern)}/"
+            raise _StepFailedError(f"{', '.join(watch.nodes)} reached {missing} {when}")
+        return trigger
+
+    async def _have_started(self, nodes: Sequence[Node]) -> bool:
+        statuses, has_leader = await self._cluster.statuses(nodes), self._cluster.system.has_leader
+        return all(node in statuses and (statuses[node].leader or not has_leader) for node in nodes)
+
+    async def _wait_for_leader(self, seconds: float) -> None:
+        """Wait until a node leads that the last fault has spared. The old leader may still claim to lead too."""
+        others = [node for node in self._environment.nodes if node not in self._roles[PREVIOUS]]
+        deadline_ns = self._deadline_ns(seconds)
+        while not self._is_cancelled():
+            statuses = await self._cluster.statuses(others)
+            if leaders := [(status.term, node) for node, status in statuses.items() if status.leads]:
+                self._roles[SOURCE] = (max(leaders)[1],)
+                return
+            if not await self._pause_before(deadline_ns) and not self._is_cancelled():
+                raise _StepFailedError(f"no other node became the leader within {seconds:g} s")
+
     async def _start(self, fault: RecurringFault, roles: Roles, trigger: Trigger | None) -> None:
         """Start the fault, retrying for a while if its targets are not available, for example during a restart."""
         name, request = fault.fault.name, dict[str, object](random_request(fault, self._random))
         if roles:
             request |= {str(fault.fault.aim()): "one", **fault.given, NODES: self._find_nodes(roles)}
         if trigger is not None:
-            request[ON] = trigger.kind  # so that the recorded schedule says which line the fault followed
+            request[AT if trigger.point else ON] = trigger.kind  # so that the schedule says what the fault followed
         deadline_ns = self._deadline_ns(MAX_EXTENSION_S)
         while isinstance(outcome := (await self._nemesis.start(name, request, trigger=trigger)).value, Skipped):
             if not await self._pause_before(deadline_ns):
@@ -115,6 +229,9 @@ class ScenarioPlayer:
         self._active.append(name)
         if not isinstance(outcome, Begun):
             raise _StepFailedError(f"{name} could not be applied")
+        self._played.point = outcome.point or self._played.point
+        if trigger is not None and trigger.point is not None and self._played.point != trigger.point:
+            raise _StepFailedError(f"{name} came too late: {trigger.node} was no longer held at its point")
         hit = fault.fault.decode_injection(outcome.resolved or {}).main_targets
         self._roles[PREVIOUS] = self._find_nodes(roles) if roles else hit
 
@@ -146,7 +263,7 @@ class ScenarioPlayer:
 
 def estimate_longest_round_s(steps: Sequence[Step]) -> float:
     """Return how long the steps take if each uses up all the time that it has."""
-    return sum(step.seconds if isinstance(step, Wait | WaitForLog) else 2 * MAX_EXTENSION_S for step in steps)
+    return sum(getattr(step, "seconds", 2 * MAX_EXTENSION_S) for step in steps)
 
 
 def _awaits_evidence(outcome: object) -> bool:

@@ -23,7 +23,7 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.generator import After, Generator, Step, Synchronize, nemesis, operations, phases
 from splitbrain.harness.generator.context import PENDING, Answer, Context, Later, Template
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
-from splitbrain.harness.nemesis.fault import ON
+from splitbrain.harness.nemesis.fault import TRIGGERS
 from splitbrain.harness.nemesis.history import (
     ONLY_IF_PROVED,
     OVERTIME,
@@ -94,13 +94,13 @@ ENDLESS: Final = Deadlines(_NEVER_NS, _NEVER_NS, int(MAX_EXTENSION_S * 1e9))
 def random_request(fault: RecurringFault, random: Random) -> dict[str, str | float]:
     """Return a request with the user's options, and a weighted random option for every other choice.
 
-    A fault that a log line triggers targets the node that logged it, unless the user chose a target.
+    A fault with a trigger targets the node that caused it, unless the user chose a target.
     """
     chosen_options = {
         choice: _choose_option(fault, choice, options, random) for choice, options in fault.fault.choices.items()
     }
     aim = fault.fault.aim()
-    return {**chosen_options, **({aim: SOURCE} if aim and ON in fault.given else {}), **fault.given}
+    return {**chosen_options, **({aim: SOURCE} if aim and fault.given.keys() & TRIGGERS else {}), **fault.given}
 
 
 def _choose_option(fault: RecurringFault, choice: str, options: Mapping[str, int], random: Random) -> str:

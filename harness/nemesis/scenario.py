@@ -5,6 +5,8 @@
     wait up to 20s for follower1 to log /received NEWLEADER/
     start kill on leader
     stop partition
+    wait up to 10s for any to reach /rename/
+    start disk:lose on source
 
 A scenario is a schedule that does not depend on one run's timing or on its leader. Each delay counts from the end of
 the previous step, and faults are aimed at roles, which are assigned to nodes when a round begins.
@@ -13,7 +15,7 @@ the previous step, and faults are aimed at roles, which are assigned to nodes wh
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -22,8 +24,8 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.fault import ON, Fault
-from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, parse_nemesis
+from splitbrain.harness.nemesis.fault import AT, ON, Fault
+from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_nemesis
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nemesis.units import format_number, time_ms
 
@@ -45,7 +47,10 @@ _DURATION = time_ms("500ms", maximum=3_600_000)
 _UNUSED_INTERVAL_S = 10.0
 """A spec must have an interval, even though the steps decide when its fault begins."""
 
-_FORMS = "`wait 2s`, `wait up to 10s for leader to log /PATTERN/`, `start FAULT`, `start FAULT on ROLE` or `stop FAULT`"
+_FORMS = (
+    "`wait 2s`, `start FAULT`, `start FAULT on ROLE`, `stop FAULT`, `next round`, or `wait up to 10s for` followed by "
+    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/`, `a new leader` or `an update`"
+)
 
 
 class Wait(Struct, frozen=True):
@@ -68,11 +73,49 @@ class WaitForLog(Struct, frozen=True):
         return f"wait up to {_format_duration(self.seconds)} for {', '.join(self.roles)} to log /{self.pattern}/"
 
 
+class WaitForPoint(Struct, frozen=True):
+    """Wait until one of the nodes is held at a crash point that matches the pattern.
+
+    With `while_starting`, give up soon after the nodes have begun to answer. A first step then means their first start.
+    """
+
+    seconds: float
+    roles: Roles
+    pattern: str
+    while_starting: bool = False
+
+    def __str__(self) -> str:
+        wait = f"wait up to {_format_duration(self.seconds)} for {', '.join(self.roles)} to reach /{self.pattern}/"
+        return f"{wait} while starting" if self.while_starting else wait
+
+
+class WaitForLeader(Struct, frozen=True):
+    """Wait until a node leads that the last `start` step has spared."""
+
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"wait up to {_format_duration(self.seconds)} for a new leader"
+
+
+class WaitForUpdate(Struct, frozen=True):
+    """Wait until an update that is invoked from now on succeeds."""
+
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"wait up to {_format_duration(self.seconds)} for an update"
+
+
 class Start(Struct, frozen=True):
     """Start the fault of `spec`. Without `roles`, it chooses its targets as it does in a random schedule."""
 
     spec: NemesisSpec
     roles: Roles = ()
+
+    def __str__(self) -> str:
+        fault = format_fault(self.spec.name, self.spec.given) + (":lasting" if self.spec.lasting else "")
+        return f"start {fault} on {', '.join(self.roles)}" if self.roles else f"start {fault}"
 
 
 class Stop(Struct, frozen=True):
@@ -80,8 +123,38 @@ class Stop(Struct, frozen=True):
 
     fault: str
 
+    def __str__(self) -> str:
+        return f"stop {self.fault}"
 
-Step = Wait | WaitForLog | Start | Stop
+
+class NextRound(Struct, frozen=True):
+    """End the round here. The next round has the steps that follow."""
+
+
+NEXT_ROUND: Final = "next round"
+
+Step = Wait | WaitForLog | WaitForPoint | WaitForLeader | WaitForUpdate | Start | Stop | NextRound
+
+
+def split_rounds(steps: Sequence[Step]) -> list[list[Step]]:
+    """Return the steps of each round. After the last, they repeat."""
+    rounds: list[list[Step]] = [[]]
+    for step in steps:
+        if isinstance(step, NextRound):
+            rounds.append([])
+        else:
+            rounds[-1].append(step)
+    return rounds
+
+
+def join_rounds(rounds: Iterable[Scenario]) -> Scenario:
+    """Return the scenario that plays these in turn."""
+    return tuple(step for steps in rounds for step in (NEXT_ROUND, *steps))[1:]
+
+
+def find_first_start(steps: Sequence[Step]) -> WaitForPoint | None:
+    """Return the first step if it waits for a point in the first start of the nodes. Each round needs new ones then."""
+    return steps[0] if steps and isinstance(steps[0], WaitForPoint) and steps[0].while_starting else None
 
 
 def _format_duration(seconds: float) -> str:
@@ -113,10 +186,14 @@ def parse_scenario(scenario: Sequence[str], custom: Collection[str] | None = Non
     if not 0 < len(scenario) <= MAX_STEPS:
         raise UsageError(f"scenario: it must have 1 to {MAX_STEPS} steps, such as {_FORMS}")
     steps: list[Step] = []
+    first = 0
     for index, text in enumerate(scenario):
         try:
             step = _parse_step(text.strip(), custom)
-            _require_valid_order(steps, step)
+            _require_valid_order(steps[first:], step)
+            if isinstance(step, NextRound):
+                first = index + 1
+                _require_more_rounds(steps, scenario[first:])
         except (UsageError, ValueError) as error:
             raise UsageError(f"{_locate(scenario, index)}: {str(error).replace('--nemesis ', '')}") from error
         steps.append(step)
@@ -137,6 +214,14 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
         if problem := Fault.find_trigger_problem(match[3]):
             raise ValueError(problem.replace(f"{ON}=", "the pattern", 1))
         return WaitForLog(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3])
+    if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +reach +/(.*)/( +while +starting)?", text):
+        if problem := Fault.find_trigger_problem(match[3], AT):
+            raise ValueError(problem.replace(f"{AT}=", "the pattern", 1))
+        return WaitForPoint(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3], bool(match[4]))
+    if match := re.fullmatch(r"wait +up +to +(\S+) +for +(?:(a +new +leader)|an +update)", text):
+        return (WaitForLeader if match[2] else WaitForUpdate)(_DURATION.parse(match[1]) / 1000)
+    if text.split() == NEXT_ROUND.split():
+        return NextRound()
     if match := re.fullmatch(r"start +(\S+)(?: +on +(.+))?", text):
         return _parse_start(match[1], _split_roles(match[2]) if match[2] else (), custom)
     if match := re.fullmatch(r"stop +([^\s:]+)", text):
@@ -187,11 +272,29 @@ def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
         raise ValueError(f"{step.spec.name} cannot be lasting, because an earlier step starts it too")
     if _is_lasting(step) and (problem := find_lasting_problem(list_specs([*earlier, step]))):
         raise ValueError(problem)
-    roles = step.roles if isinstance(step, Start | WaitForLog) else ()
-    if PREVIOUS in roles and not any(isinstance(other, Start) for other in earlier):
+    roles, has_started = _list_roles(step), any(isinstance(other, Start) for other in earlier)
+    if PREVIOUS in roles and not has_started:
         raise ValueError(f"`{PREVIOUS}` means the nodes of the last `start` step, but there is none")
-    if SOURCE in roles and not any(isinstance(other, WaitForLog) for other in earlier):
-        raise ValueError(f"`{SOURCE}` means the node that logged a line, but no earlier step waits for one")
+    if isinstance(step, WaitForLeader) and not has_started:
+        raise ValueError("no fault has hit the leader; start one first")
+    if SOURCE in roles and not any(isinstance(other, WaitForLog | WaitForPoint | WaitForLeader) for other in earlier):
+        raise ValueError(f"`{SOURCE}` means the node that ended a wait, but no earlier step waits for one")
+    if find_first_start(earlier) and (isinstance(step, WaitForLeader | WaitForUpdate) or _is_lasting(step)):
+        raise ValueError("in the first start, there is no cluster yet")
+    if isinstance(step, NextRound) and not earlier:
+        raise ValueError("the round has no step")
+
+
+def _require_more_rounds(earlier: Sequence[Step], later: Sequence[str]) -> None:
+    """Raise ValueError if no round can follow."""
+    if not later:
+        raise ValueError("no step follows; after the last step, the scenario begins again by itself")
+    if find_first_start(earlier):
+        raise ValueError("a scenario for the first start has only one round")
+
+
+def _list_roles(step: Step) -> Roles:
+    return step.roles if isinstance(step, Start | WaitForLog | WaitForPoint) else ()
 
 
 def _is_lasting(step: Step) -> bool:
@@ -213,10 +316,14 @@ def list_specs(steps: Sequence[Step]) -> list[NemesisSpec]:
 
 def find_role_problems(scenario: Sequence[str], nodes: Sequence[Node], has_leader: bool) -> Iterator[str]:
     """Yield a message for each step that names a role which this cluster does not have."""
+    steps = parse_scenario(scenario)
+    no_leader = "there is no leader in the first start" if has_leader else "the system reports no leader"
+    has_leader = has_leader and not find_first_start(steps)
     known: Mapping[str, object] = {**assign_roles(nodes, has_leader), PREVIOUS: (), SOURCE: ()}
-    for index, step in enumerate(parse_scenario(scenario)):
-        roles = step.roles if isinstance(step, Start | WaitForLog) else ()
-        if unknown := [role for role in roles if role not in known]:
-            cause = "" if has_leader else "the system reports no leader, so "
+    for index, step in enumerate(steps):
+        if isinstance(step, WaitForLeader) and not has_leader:
+            yield f"{_locate(scenario, index)}: {no_leader}; wait for `an update` instead"
+        if unknown := [role for role in _list_roles(step) if role not in known]:
+            cause = "" if has_leader else f"{no_leader}, so "
             choices = short(", ".join(known), 300)
             yield f"{_locate(scenario, index)}: unknown role {short(unknown[0])}; {cause}choose from {choices}"

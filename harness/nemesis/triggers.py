@@ -1,4 +1,4 @@
-"""Schedules the faults that trace events (`events`) or log lines (`on=`) trigger, concurrently with all other faults.
+"""Schedules the faults that trace events (`events`), log lines (`on=`) or crash points (`at=`) trigger.
 
 The other faults come from a generator, whose thread may block for seconds while it waits for a leader. A triggered
 fault on that thread would miss the events of that election. So each type of triggered fault has a task of its own.
@@ -7,20 +7,22 @@ fault on that thread would miss the events of that election. So each type of tri
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future
+from splitbrain.harness.environments.points import PointWatch
+from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
-from splitbrain.harness.nemesis.fault import ON
+from splitbrain.harness.nemesis.fault import AT, ON, TRIGGERS
 from splitbrain.harness.nemesis.faults.events import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
 from splitbrain.harness.nemesis.history import Continued, Skipped
 from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
-from splitbrain.harness.nemesis.watchers import LogWatcher, TraceWatcher
+from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, TraceWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _TRIGGER_TIMEOUT_S = 2.0
@@ -55,6 +57,7 @@ class TriggerScheduler:
         self._nemesis = nemesis
         self._random = random
         self._watcher = TraceWatcher(environment, random)
+        self._points = PointWatcher(environment, random)
         self._limit_s = limit_s
         self._origin_ns = environment.now_ns()
         self._deadlines = Deadlines.for_run(self._origin_ns, limit_s)
@@ -75,6 +78,8 @@ class TriggerScheduler:
                 await self._inject_scheduled([window for window in windows if window.fault == name], logs)
             elif ON in triggered[name].given:
                 await self._inject_after_lines(triggered[name], logs)
+            elif AT in triggered[name].given:
+                await self._inject_at_points(triggered[name])
             else:
                 await self._inject_randomly(triggered[name], is_alone=len(faults) == 1)
             remaining.remove(name)
@@ -124,6 +129,34 @@ class TriggerScheduler:
             if not isinstance(completion.value, Skipped):
                 await self._stop_after(name, (0.5 + self._random.random()) * build_cycle(fault).on_s)
 
+    async def _inject_at_points(self, fault: RecurringFault) -> None:
+        """Inject the fault at matching points. Without pauses, a common point would end all service."""
+        name, mean_s = fault.fault.name, min(build_cycle(fault).on_s, self._limit_s / 10)
+        while await self._sleep((0.5 + self._random.random()) * mean_s):
+            if (completion := await self._start_at_point(name, random_request(fault, self._random))) is None:
+                return
+            if not isinstance(completion.value, Skipped):
+                await self._stop_after(name, (0.5 + self._random.random()) * mean_s)
+
+    async def _start_at_point(
+        self, name: str, request: Mapping[str, object], resolved: Mapping[str, object] | None = None
+    ) -> Completion | None:
+        """Start the fault once a node is held at a point that the request asks for. None if there is none in time."""
+        environment, watch = self._environment, PointWatch(self._environment.nodes, str(request[AT]))
+        self._pending_operations += 1  # so that no node is still watched when the cluster has to recover
+        with suppress(EnvironmentFailure):  # the next observation of the node reports it
+            try:
+                await self._points.watch(watch)
+                trigger = await self._points.wait_for_trigger(
+                    watch, lambda: environment.now_ns() >= self._deadlines.last_begin_ns or self._has_ended_early()
+                )
+                completion = await self._start(name, request, resolved, trigger) if trigger else None
+                await self._points.release()
+                return completion
+            finally:
+                self._pending_operations -= 1
+        return None
+
     async def _inject_randomly(self, fault: RecurringFault, is_alone: bool) -> None:
         """Inject the fault after randomly sampled trace events.
 
@@ -163,23 +196,30 @@ class TriggerScheduler:
     async def _inject_scheduled(self, windows: Sequence[FaultWindow], logs: LogWatcher) -> None:
         """Inject faults at their scheduled times, for their scheduled durations.
 
-        A fault with a log pattern waits for a line around that time, and an unresolved one for its trace event.
+        A fault with a log pattern waits for a line around that time, and an unresolved one for its trace event. One
+        with a point waits for that, however long it takes.
         """
         for window in sorted(windows, key=lambda window: window.begin_ns):
             begin_ns, trigger, resolved = self._origin_ns + window.begin_ns, None, window.resolved
-            if not await self._sleep_until(begin_ns - (_EARLY_LINE_NS if ON in window.asked else 0)):
+            if not await self._sleep_until(begin_ns - (_EARLY_LINE_NS if window.asked.keys() & TRIGGERS else 0)):
                 return
-            if ON in window.asked:
+            is_at_source = fault_type(window.fault).find_target(window.asked) == SOURCE
+            if AT in window.asked:
+                if await self._start_at_point(window.fault, window.asked, None if is_at_source else resolved) is None:
+                    return
+                begin_ns = self._environment.now_ns()
+            elif ON in window.asked:
                 until_ns = min(begin_ns + int(_TRIGGER_TIMEOUT_S * 1e9), self._deadlines.end_ns)
                 trigger = await logs.wait_for_trigger(str(window.asked[ON]), self._environment.now_ns(), until_ns)
                 begin_ns = self._environment.now_ns()
-                if trigger is not None and fault_type(window.fault).find_target(window.asked) == SOURCE:
+                if trigger is not None and is_at_source:
                     resolved = None  # this time, another node may have logged the line
             elif resolved is None:
                 until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)
                 trigger = await self._watcher.wait_for_trigger(str(window.asked["record"]), until_ns)
                 begin_ns = self._environment.now_ns()
-            await self._start(window.fault, window.asked, resolved, trigger)
+            if AT not in window.asked:
+                await self._start(window.fault, window.asked, resolved, trigger)
             if window.end_ns is not None and await self._sleep_until(begin_ns + window.end_ns - window.begin_ns):
                 await self._stop(window.fault)
 

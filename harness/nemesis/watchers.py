@@ -1,12 +1,13 @@
-"""Follow the traces and logs of the nodes for what triggers a fault, such as `events` or `kill:on=compaction`."""
+"""Follow the traces, logs and crash points of the nodes for what triggers a fault, such as `kill:on=compaction`."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Future, Node
+from splitbrain.harness.environments.points import CrashPoints, PointWatch
 from splitbrain.harness.nemesis.faults.events import ANY, FOLLOW_UPS, RARE_EVENTS
 from splitbrain.harness.nemesis.targets import Trigger
 
@@ -19,6 +20,8 @@ _STALE_EVENT_NS = 100_000_000
 """Trace events of a real node that are older than this are ignored. Those of a simulated node arrive instantly."""
 
 _MAX_QUEUED_EVENTS = 64
+
+_POINT_POLL_S = 0.05
 
 _STALE_LINE_NS = 500_000_000
 """A line triggers a fault for this long. Ending a fault takes a moment, in which a restarted node may log the next."""
@@ -150,3 +153,52 @@ class LogWatcher:
         for waiter in waiters:
             if not waiter.done():  # it may have been cancelled
                 waiter.set_result(None)
+
+
+class PointWatcher:
+    """Has one node at a time held at a crash point. Its methods raise `EnvironmentFailure`."""
+
+    def __init__(self, environment: FaultActions, random: Random) -> None:
+        self._environment = environment
+        self._random = random
+        self._held: Node | None = None
+        self._is_watching = False
+        self.passed: list[str] = []
+        """The points that the nodes came to during the last watch."""
+
+    @property
+    def _points(self) -> CrashPoints:
+        assert self._environment.points is not None, "runs that need points do not begin without them"
+        return self._environment.points
+
+    async def watch(self, watch: PointWatch) -> None:
+        """From now on, have each of the nodes held when it comes to a matching point."""
+        self._is_watching = True
+        await self._environment.on_all(watch.nodes, lambda node: self._points.watch(node, watch))
+
+    async def wait_for_trigger(self, watch: PointWatch, is_over: Callable[[], bool]) -> Trigger | None:
+        """Wait until one of the watched nodes is held, or until `is_over()`. Then end the watch on all nodes."""
+        environment, points, trigger = self._environment, self._points, None
+        while trigger is None and not is_over():
+            for node in self._random.sample(watch.nodes, len(watch.nodes)):
+                if point := await points.claim(node, environment.now_ns()):
+                    self._held, trigger = node, Trigger(node, watch.pattern, 0.0, point=point)
+                    break
+            else:
+                await environment.sleep(_POINT_POLL_S)
+        passed, self._is_watching = await environment.on_all(environment.nodes, points.unwatch), False
+        self.passed = sorted({point for node in watch.nodes for point in passed[node]})
+        return trigger
+
+    async def end(self) -> None:
+        """Leave no node watched or held."""
+        if self._is_watching:
+            self._is_watching = False
+            await self._environment.on_all(self._environment.nodes, self._points.unwatch)
+        await self.release()
+
+    async def release(self) -> None:
+        """Let the node go on that was held last, unless a fault has killed it."""
+        node, self._held = self._held, None
+        if node is not None:
+            await self._points.release(node)

@@ -12,6 +12,7 @@ is never the same twice, so there the recorded fault schedule is injected again,
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 from pathlib import Path
 from typing import Annotated, TypeVar
 
@@ -22,11 +23,12 @@ from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.definition import with_schedule
+from splitbrain.harness.definition import with_scenario, with_schedule
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
+from splitbrain.harness.nemesis.scenario import Scenario, join_rounds
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.signature import Signature, signature_of
 from splitbrain.harness.store import RunDirectory
@@ -36,6 +38,8 @@ from splitbrain.harness.version import VERSION
 
 FORMAT = 2
 """Format 2 added the operations of a test. Every artefact of format 1 is also one of format 2."""
+
+_MAX_REPLAYED_ROUNDS = 100
 
 Version = Annotated[str, msgspec.Meta(max_length=200)]
 
@@ -55,6 +59,7 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     `schedule` lists the injected faults, both as requested and as resolved. In the simulator, the definition with its
     seed is enough to repeat the run. `failure` is the signature of the violation, if any. `digest` is None for a run on
     real nodes. That of a simulated program depends on the `versions` of Python and of the libraries.
+    `scenario` repeats the last rounds, if their steps were drawn or wait for crash points.
     """
 
     format: Integer
@@ -65,6 +70,7 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     definition: Test
     schedule: Schedule
     versions: Mapping[str, str] | msgspec.UnsetType = msgspec.UNSET
+    scenario: Scenario | msgspec.UnsetType = msgspec.UNSET
 
 
 class OtherVersion(UsageError):  # noqa: N818 - as its base class
@@ -82,7 +88,16 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
         definition=test,
         schedule=schedule_from_history(events, test.lasting, results.began_ns if results else None),
         versions=results.versions if results else msgspec.UNSET,
+        scenario=_join_recorded_rounds(results) or msgspec.UNSET,
     )
+
+
+def _join_recorded_rounds(results: Results | None) -> Scenario:
+    """Return the steps of the last rounds. There are none if random faults followed the rounds."""
+    if results is None or not results.rounds or any(row.begin > results.rounds[-1].end for row in results.faults):
+        return ()
+    rounds = [steps for steps, _ in groupby(played.steps for played in results.rounds if played.steps)]
+    return join_rounds(rounds[-_MAX_REPLAYED_ROUNDS:])
 
 
 def first_signature(results: Results) -> Signature | None:
@@ -187,4 +202,6 @@ def build_replay_test(artefact: Artefact, environment: str, number: int, aim_ane
     if environment != test.environment:
         defaults = {name: option.default for name, option in OPTIONS.items() if option.environments}
         test = msgspec.structs.replace(test, environment=environment, **defaults)
+    if artefact.scenario:
+        return with_scenario(test, artefact.scenario)
     return test if test.scenario else with_schedule(test, schedule)

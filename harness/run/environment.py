@@ -19,7 +19,6 @@ from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.nemesis.option import NemesisSpec
-from splitbrain.harness.nemesis.selection import select_layers
 from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
@@ -70,8 +69,8 @@ def choose(name: str) -> tuple[str, str]:
 def create_environment(test: Test, system: System, directory: Path, say: Callable[[str], None]) -> Environment:
     """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there."""
     # Without disk faults, a separate small disk would only risk running full.
-    disk_megabytes = None if Capability.DISK in system.lacks else test.disk_megabytes
-    layers = select_layers(system, test.clock, test.nemesis)
+    layers = test.select_layers(system) | ({"disk"} if test.needs_points else set())
+    disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
     if test.environment == "docker":
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
         from splitbrain.harness.environments.docker.system_image import PodEnvironment

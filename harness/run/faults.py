@@ -13,7 +13,6 @@ from splitbrain.harness.nemesis.selection import (
     describe_omitted,
     layer_capabilities,
     missing_capabilities,
-    select_layers,
     select_possible_faults,
 )
 from splitbrain.harness.systems.base import System, is_simulated_program
@@ -32,7 +31,7 @@ def select_run_faults(
     `capabilities` and `obstacles` are those of the named environment. Raises `UsageError` if the user named a fault
     that cannot be injected.
     """
-    layers = select_layers(system, test.clock, test.nemesis)
+    layers = test.select_layers(system)
     omitted = describe_omitted(system, test.clock, layers)
     hints: dict[str, str] = {capability: omitted[name] for name in omitted for capability in layer_capabilities([name])}
     optional = {

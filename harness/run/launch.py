@@ -11,9 +11,11 @@ from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.explore.profiles import PROFILES
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.environment import create_environment
+from splitbrain.harness.run.first_start import run_first_starts
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.swarm import describe_profile
@@ -44,7 +46,8 @@ def run_test(
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
     tuning = test.settings()
     if test.swarm:
-        say(describe_profile(test.swarm, test.nemesis))
+        about = f" ({PROFILES[test.profile]})" if test.profile else ""
+        say(describe_profile(test.swarm.profile + about, test.nemesis))
     if test.tuning == RANDOM_TUNING or test.tuning != test.as_requested.tuning:
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
     system = test.new_system(clock_base)
@@ -56,7 +59,16 @@ def run_test(
     may_leak = environment.is_simulated and environment.has_processes
     run_again = partial(_run_again, test, say) if may_leak and repeats_failure else None
     with watch(environment):
+        if test.crashes_first_start:
+            return run_first_starts(
+                test, environment, system, directory, partial(_renew, test, clock_base, directory, say)
+            )
         return run(test, environment, system, directory, issued, run_again)
+
+
+def _renew(test: Test, clock_base: str, directory: RunDirectory, say: Say) -> tuple[Environment, System]:
+    settle_timeouts(test, system := test.new_system(clock_base))
+    return create_environment(test, system, directory.path, say), system
 
 
 def _run_again(test: Test, say: Say) -> Results:
@@ -72,7 +84,7 @@ def _warn_about_workload(test: Test, say: Say) -> None:
     workload = WORKLOADS.find(test.workload)
     if test.fail_fast and not workload.is_prefix_closed:
         say(f"--fail-fast can see only crashes, because the workload {workload.name} does not set `is_prefix_closed`")
-    if test.scenario and not workload.is_repeatable:
+    if test.has_rounds and not workload.is_repeatable:
         say(f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`: running one")
 
 

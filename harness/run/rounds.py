@@ -10,10 +10,11 @@ from random import Random
 
 import msgspec
 
+from splitbrain.checkers.history import Event, Process
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Generator, Until
-from splitbrain.harness.nemesis.player import ScenarioPlayer
+from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
 from splitbrain.harness.nemesis.scenario import assign_roles
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.history_file import HistoryFile
@@ -40,6 +41,22 @@ def measure_rounds(rounds: Sequence[Round]) -> float:
     return rounds[-1].end - rounds[0].begin if rounds else 0.0
 
 
+def watch_updates(recorder: HistoryFile, is_update: Callable[[Event], bool]) -> Callable[[], bool]:
+    """Return a function that says whether an update has been invoked since this call, and has succeeded."""
+    first_index = len(recorder.peek())
+
+    def has_update() -> bool:
+        updating: dict[Process, bool] = {}
+        for event in recorder.peek(first_index):
+            if event.type == "invoke":
+                updating[event.process] = is_update(event)
+            elif event.type == "ok" and updating.get(event.process):
+                return True
+        return False
+
+    return has_update
+
+
 class RoundPlayer(msgspec.Struct, frozen=True):
     """Runs the main phase of rounds. Once `is_cancelled()` is true, clients stop."""
 
@@ -50,25 +67,25 @@ class RoundPlayer(msgspec.Struct, frozen=True):
     random: Random
     is_cancelled: Callable[[], bool]
 
-    async def play(self, operations: Generator) -> Round:
+    async def play(self, operations: Generator, script: Script) -> tuple[Round, Played]:
         """Run the operations while the steps are played. The round that is returned ends with the steps."""
         environment, has_leader = self.cluster.environment, self.cluster.system.has_leader
         begin_s, first_index = environment.now_ns() / 1e9, len(self.recorder.peek())
         nodes = await self._order_by_role() if has_leader else environment.nodes
         if nodes is None:
-            return Round(begin_s, environment.now_ns() / 1e9, problem="no node claimed to be the leader")
+            return Round(begin_s, environment.now_ns() / 1e9), Played(problem="no node claimed to be the leader")
         outcome = environment.future()
 
         async def play_steps() -> None:
             await self._wait_for_answer(first_index)
-            problem = await self.player.play(assign_roles(nodes, has_leader))
+            played = await self.player.play(script, assign_roles(nodes, has_leader))
             if not outcome.done():  # its waiter may have been cancelled
-                outcome.set_result(problem)
+                outcome.set_result(played)
 
         environment.spawn(play_steps())
         await self.driver.drive(Until(lambda: outcome.done() or self.is_cancelled(), operations))
-        problem = await outcome
-        return Round(begin_s, environment.now_ns() / 1e9, tuple(nodes) if has_leader else (), problem)
+        played = await outcome
+        return Round(begin_s, environment.now_ns() / 1e9, tuple(nodes) if has_leader else ()), played
 
     async def _order_by_role(self) -> Sequence[Node] | None:
         """Return the leader, and then the other nodes in random order. None if there is no leader for too long."""

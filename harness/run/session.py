@@ -25,6 +25,7 @@ from splitbrain.harness.generator import (
     AnyOf,
     EachProcess,
     Generator,
+    Limit,
     Template,
     TimeLimit,
     Until,
@@ -145,17 +146,18 @@ class Session:
         """Run the phases between the start of the nodes and teardown."""
         for spec in self._fault_specs:
             require_known_role(spec.name, spec.given, self.environment.roles())
-        cluster = await self._set_up()
+        if (cluster := await self._set_up()) is None:
+            await self._collect_observations([])
+            return
         faults = await self._select_faults()
         workers = await self._prepare_workers()
         await self.environment.sync_baseline()  # installers and initdb need not be crash-safe
-        targets = Random(f"{self.test.seed}/targets")
-        controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
+        controller, injector = self._create_nemesis(cluster)
         if self._policy.watches_machines:
             monitors.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
-        with closing(Nemesis(self.environment, controller, self.recorder.record)) as injector:
+        with closing(injector):
             driver = self._create_driver(workers, injector)
-            self.observations.began_ns = self.environment.now_ns()
+            self.observations.began_ns = self.observations.began_ns or self.environment.now_ns()
             if self.test.fail_fast and self._policy.watches_traces and self.observations.traces is not None:
                 self.environment.spawn(self._violation_watch.watch_traces(self.observations.traces))
             await self._test_cluster(cluster, driver, injector, faults)
@@ -185,16 +187,13 @@ class Session:
 
     # -- phases
 
-    async def _set_up(self) -> Cluster:
-        """Form a healthy cluster from the started nodes, and begin to monitor their processes.
-
-        Raises `EnvironmentFailure` if it does not form within the startup timeout.
-        """
+    async def _set_up(self) -> Cluster | None:
+        """Form a cluster from the started nodes, and begin to monitor their processes. None if `_form` says so."""
         cluster = Cluster(self.environment, self.system)
         if self._policy.watches_exits and self.observations.exit_policy.fails_on_signals:
             self.observations.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
-        if problem := await cluster.form(self.test.timeouts.startup_timeout):
-            raise EnvironmentFailure(problem)
+        if not await self._form(cluster):
+            return None
         self.observations.leadership = cluster.leadership
         self.observations.programs = programs = await find_programs(self.environment, self.system)
         self.observations.system_version = self._version.describe(programs, self.environment.image_ids)
@@ -204,6 +203,12 @@ class Session:
             self.environment.spawn(monitors.watch_ports(self.environment))
             self.environment.spawn(monitors.watch_layers(self.environment))
         return cluster
+
+    async def _form(self, cluster: Cluster) -> bool:
+        """Return whether the run can go on. Raises `EnvironmentFailure` if no healthy cluster forms in time."""
+        if problem := await cluster.form(self.test.timeouts.startup_timeout):
+            raise EnvironmentFailure(problem)
+        return True
 
     async def _run_main_phase(
         self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault], began_ns: int
@@ -215,7 +220,7 @@ class Session:
         random = Random(f"{test.seed}/events")
         triggers = TriggerScheduler(self.environment, injector, random, test.time_limit_s, self._has_ended_early)
         await triggers.run_during(self._drive_workload(driver, timed, began_ns), transient, test.schedule)
-        if self._has_ended_early():
+        if self._has_ended_early() or test.max_operations:
             self.observations.main_phase_ends_ns = [self.environment.now_ns()]
 
     async def _run_lasting_faults(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
@@ -387,6 +392,8 @@ class Session:
 
         A slow system may not have answered yet when the first fault begins, and may be restarting ever since.
         """
+        if self.observations.is_first_start:
+            return True
         if self._policy.starts_instantly:
             return liveness.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
@@ -394,6 +401,8 @@ class Session:
     async def _collect_observations(self, workers: Sequence[Worker]) -> None:
         """Close the clients, and record node exits, the stall limit, and the client methods that blocked."""
         await self._collect_exits()
+        if (points := self.environment.points) is not None:
+            self.observations.points = await points.count(self.test.nodes)
         self.observations.stray_data = await self.environment.describe_stray_data()
         self.observations.recovery_obstacle = await self.environment.find_recovery_obstacle()
         for worker in workers:  # before teardown, since a client may contact its node when it closes
@@ -437,7 +446,10 @@ class Session:
                 self._issued.append(ScheduledOperation(event.time - began_ns, client, event.f, event.key, event.value))
 
         if test.operations is None:
-            generator = self._add_faults(self._workload.generator(self._pace), faults)
+            endless = self._workload.generator(self._pace)
+            generator = self._add_faults(
+                Limit(test.max_operations, endless) if test.max_operations else endless, faults
+            )
         else:
             only_faults = self._add_faults(After(test.time_limit_s, EXHAUSTED), faults)
             generator = AnyOf((scheduled_generator(test.operations, began_ns), only_faults))
@@ -467,10 +479,16 @@ class Session:
         """
         environment, obstacles = self.environment, await self.environment.find_obstacles()
         test = msgspec.structs.replace(self.test, nemesis=self._fault_specs)
-        faults, self.observations.skipped = select_run_faults(
-            test, self.system, environment.name, environment.capabilities, obstacles
-        )
+        faults, skipped = select_run_faults(test, self.system, environment.name, environment.capabilities, obstacles)
+        self.observations.skipped = {**skipped, **self.test.list_unexplored()}
+        if self.test.names_points and (reason := await self._describe_missing_points()):
+            raise UsageError(f"crash points are not possible: {reason}")
         return faults
+
+    async def _describe_missing_points(self) -> str | None:
+        if self.environment.points is not None:
+            return None
+        return (await self.environment.find_obstacles()).get(Capability.DISK, "the nodes have no disk layer")
 
     async def _request_all_keys(self, driver: Driver, deadline_ns: int) -> Sequence[Key]:
         """Run the final operations on every key, retrying until the deadline. Return the keys that were not served."""
@@ -517,6 +535,11 @@ class Session:
         first_key = origin.wall_ns // 1_000_000 if self.environment.is_formed and origin else 0
         first_key = max(first_key, self._first_key)
         return Pace(self.test.concurrency, len(self.test.nodes), self.test.rate, first_key, self.test.writers)
+
+    def _create_nemesis(self, cluster: Cluster) -> tuple[FaultController, Nemesis]:
+        targets = Random(f"{self.test.seed}/targets")
+        controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
+        return controller, Nemesis(self.environment, controller, self.recorder.record)
 
     def _create_driver(self, workers: Sequence[Worker], injector: Nemesis | None = None) -> Driver:
         """Return a driver that passes client operations to the workers, and nemesis operations to the injector."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -15,7 +14,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
-from splitbrain.harness.nemesis.fault import NODES, ON
+from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.replay.artefact import Artefact, build_replay_test, read_artefact
 from splitbrain.harness.replay.trust import with_code
@@ -102,7 +101,7 @@ def to_original(failure: RecordedFailure, system: str | None = None, workload: s
     test = _to_simulated_test(replace(artefact, definition=recorded))
     require_possible(test)
     at_ns, size = violation_ns(failure.run, target) if failure.run else None, failure.size
-    if recorded.environment != SimEnvironment.name or recorded.scenario:
+    if recorded.environment != SimEnvironment.name or recorded.has_rounds:
         windows = variants.clear_targets(_adapt_faults(test, artefact.schedule))
         return Original(target, size, variants.with_faults(test, windows), at_ns, (), failure.is_unrepeatable)
     prefix = []
@@ -123,7 +122,7 @@ def _to_simulated_test(artefact: Artefact) -> Test:
     reset.
     """
     test = replace(build_replay_test(artefact, SimEnvironment.name, 0), fail_fast=UNSET)
-    if test.scenario:
+    if test.has_rounds:
         last_ns = max((window.end_ns or window.begin_ns for window in artefact.schedule), default=0)
         test = with_schedule(replace(test, time_limit_s=max(test.time_limit_s, last_ns / 1e9)), artefact.schedule)
     test = fix_tuning(test)
@@ -139,16 +138,13 @@ def _adapt_faults(test: Test, schedule: Schedule) -> list[FaultWindow]:
     kinds = list_simulated_kinds(test, dict.fromkeys(window.fault for window in schedule))
     windows = [window for window in schedule if (window.fault, str(window.asked.get("kind", ""))) in kinds]
     if test.simulates_programs:
-        return [replace(window, asked=_omit(window.asked, NODES)) for window in windows]
-    return list(map(_drop_log_trigger, windows))
+        return [_drop_triggers(window, AT) for window in windows]
+    return [_drop_triggers(window, AT, ON) for window in windows]
 
 
-def _omit(asked: Mapping[str, object], *keys: str) -> dict[str, object]:
-    return {key: value for key, value in asked.items() if key not in keys}
-
-
-def _drop_log_trigger(window: FaultWindow) -> FaultWindow:
-    """Return the fault at its recorded time. The simulated Raft writes no logs, so any node replaces the source."""
-    asked = _omit(window.asked, ON, NODES)
+def _drop_triggers(window: FaultWindow, *keys: str) -> FaultWindow:
+    """Return the fault without triggers that the simulator lacks. Without one, any node replaces the source."""
+    asked = {key: value for key, value in window.asked.items() if key not in (NODES, *keys)}
     fault = fault_type(window.fault)
-    return replace(window, asked={**asked, str(fault.aim()): "one"} if fault.find_target(asked) == SOURCE else asked)
+    has_lost_source = fault.find_target(asked) == SOURCE and ON not in asked
+    return replace(window, asked={**asked, str(fault.aim()): "one"} if has_lost_source else asked)

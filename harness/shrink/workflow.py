@@ -78,7 +78,7 @@ def _uses_simulator(recorded: Test, request: Request) -> bool:
     if request.environment is not None:
         return request.environment == SimEnvironment.name
     is_built_in = request.system in (None, recorded.system) and can_simulate(recorded.system)
-    return is_built_in or recorded.environment == SimEnvironment.name
+    return (is_built_in and not recorded.needs_points) or recorded.environment == SimEnvironment.name
 
 
 def _confirm_test(artefact: Artefact, request: Request) -> Test:

@@ -50,7 +50,8 @@ def define_case(
     except msgspec.ValidationError as error:
         raise UsageError(str(error).replace(" - at `$.", " for `")) from error
     windows = None if schedule is None else _parse_schedule(schedule)
-    return define(options, seed, windows, None if operations is None else _parse_operations(operations), steps)
+    scripted = None if operations is None else _parse_operations(operations)
+    return define(options, seed, windows, scripted, steps, given=overrides)
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:

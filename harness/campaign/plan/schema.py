@@ -47,8 +47,7 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.timeouts import Timeouts
-from splitbrain.harness.test import MAX_SEED
-from splitbrain.harness.validation import MAX_OPERATIONS
+from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
 
 NONE = "none"
 """The value of an axis, such as `mutant`, that leaves the option out."""

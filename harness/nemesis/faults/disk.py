@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node
 from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.faults.process import Killed
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
@@ -40,7 +41,7 @@ _COUNTERS = {
 _STOPS_NODES = ("fail", "full", "corrupt", "fail-lose")
 """A node exits at the first write that fails or is refused, and does not start on a damaged log."""
 
-_POWER_FAILURES = ("lose", "torn")
+POWER_FAILURES: Final = ("lose", "torn")
 """With a node's own file layer, syncs are slow until the power fails, or there would be little to lose."""
 
 MODEL: Final = "model"
@@ -65,14 +66,16 @@ _CORRUPT_START_TIMEOUT_NS = 3_000_000_000
 """After this time, a node that has read the flipped bit and neither answers nor exits counts as refusing to start."""
 
 
-class FaultyDisks(Injection, frozen=True):
+class FaultyDisks(Injection, frozen=True, omit_defaults=True):
     kind: str
     setting: DiskSetting
+    is_sudden: bool = False
+    """Whether the power fails as the fault begins, and not as it ends. The nodes then stay down until it ends."""
 
     def describe(self) -> str:
         return f"{self.kind} disk of {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> None:
+    async def apply(self, environment: FaultActions) -> Mapping[Node, bool] | None:
         """Give each node's disk the setting. For `corrupt`, also kill and restart the node."""
 
         async def break_disk(node: Node) -> None:
@@ -80,8 +83,12 @@ class FaultyDisks(Injection, frozen=True):
             if self.kind == "corrupt":  # a node reads its disk only when it starts
                 await environment.kill(node)
                 await environment.start(node)
+            elif self.is_sudden:
+                await environment.set_disk(node, DiskSetting())
 
+        were_running = await environment.on_all(self.nodes, environment.kill) if self.is_sudden else None
         await environment.on_all(self.nodes, break_disk)
+        return were_running
 
     async def undo(self, environment: FaultActions) -> None:
         """Repair each disk, and start its node unless it is running.
@@ -97,7 +104,7 @@ class FaultyDisks(Injection, frozen=True):
             await environment.set_disk(node, DiskSetting())
             await environment.start(node)
 
-        if self.setting.volatile and environment.has_processes:
+        if self.setting.volatile and environment.has_processes and not self.is_sudden:
             await self._prepare_power_failure(environment)
             # Real nodes take time to kill, and one that was back early would recover its data from the others.
             await environment.on_all(self.nodes, environment.kill)
@@ -123,6 +130,10 @@ class FaultyDisks(Injection, frozen=True):
 
         Dedicated disks prove `full` by having no free space, once a write was refused or a short wait has passed.
         """
+        if self.is_sudden:
+            killed = Killed(self.nodes).evidence(observed)
+            losses = self._collect_damage(observed)
+            return {**killed, "lost": losses} if killed and len(losses) == len(self.nodes) else None
         counter = _COUNTERS[self.kind]
         counts = nonzero_counts(
             (node, observed.increase(node, lambda observation: getattr(observation.get(DiskCounts), counter)))
@@ -130,7 +141,7 @@ class FaultyDisks(Injection, frozen=True):
         )
         if _has_layer(observed.before) and self.kind == "corrupt":
             return self._build_corruption_evidence(observed, counts)
-        if _has_layer(observed.before) and self.kind in _POWER_FAILURES:
+        if _has_layer(observed.before) and self.kind in POWER_FAILURES:
             return {"writes": counts} if counts else None  # a node that writes nothing loses power all the same
         if self.kind == "full" and (free := self._free_bytes(observed)):
             # A few more writes may fit into the last page of their file, so do not wait for a refusal for ever.
@@ -213,7 +224,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             return f"{MODEL} must be {' or '.join(_MODELS)}"
         if MODEL in request and not _KINDS[str(request.get("kind", "lose"))].volatile:
             return f"{MODEL} is a parameter of power failures, not of {request['kind']}"
-        return None if request.get("kind") in _POWER_FAILURES else super().find_conflict(request)
+        return None if request.get("kind") in POWER_FAILURES else super().find_conflict(request)
 
     @classmethod
     def needs_own_disk(cls, request: Mapping[str, object]) -> bool:
@@ -227,16 +238,17 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         setting = _KINDS[self.kind]
         if self.delay is not None:
             setting = replace(setting, sync_delay_ms=self.delay)
-        elif self.kind in _POWER_FAILURES and _has_layer(view.now):
+        elif self.kind in POWER_FAILURES and _has_layer(view.now):
             setting = replace(setting, sync_delay_ms=0.0)
         if self.model == "posix" and setting.volatile:
             setting = replace(setting, posix=True)
-        # A fault on a disk that receives no writes could not be proved.
-        nodes = choose_nodes(self.target, self._exclude_idle_disks(view.only_with_leader), random)
+        # A fault on a disk that receives no writes could not be proved. A node at a point writes, but may not answer.
+        candidates = view if self.at else self._exclude_idle_disks(view.only_with_leader)
+        nodes = choose_nodes(self.target, candidates, random)
         if self.kind in _STOPS_NODES and not view.named:
             # Writes also stop without a majority, so the last of these nodes to fail must still be part of one.
             nodes = _sample_at_most(max(1, len(view.running) - len(view.nodes) // 2), nodes, random)
-        return FaultyDisks(nodes, self.kind, setting)
+        return FaultyDisks(nodes, self.kind, setting, self.at is not None and self.kind in POWER_FAILURES)
 
     def _exclude_idle_disks(self, view: ClusterView) -> ClusterView:
         """Return the view without the nodes whose disk layer has seen none of the operations that the fault acts on.
@@ -244,7 +256,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         A proxy or an arbiter may never write. The view is unchanged if all nodes are like that, or if all lose power.
         """
         nodes = view.now.nodes
-        if self.kind in _POWER_FAILURES and self.target == "all":
+        if self.kind in POWER_FAILURES and self.target == "all":
             return view
         layered = {node: state for node in nodes if (state := nodes[node].get(DiskLayerState)).is_installed}
         needs_syncs = _COUNTERS[self.kind] in ("delayed", "failed")

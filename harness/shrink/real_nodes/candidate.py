@@ -18,7 +18,11 @@ from splitbrain.harness.nemesis.scenario import (
     Scenario,
     Wait,
     WaitForLog,
+    WaitForPoint,
+    find_first_start,
     list_single_roles,
+    list_specs,
+    parse_scenario,
 )
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.test import Test
@@ -44,7 +48,8 @@ class PlannedFault(Struct, frozen=True):
     """A fault of a round. `item` is its name and options in the syntax of `--nemesis`.
 
     `ranks` are its nodes, where 0 is the leader, or else the first node. If there are none, the fault chooses. With a
-    `pattern`, it waits for that log line, and hits the node that logged it if it `is_at_source`.
+    `pattern`, it waits for that log line or, if it `is_at_point`, for that crash point. If it `is_at_source`, it hits
+    the node that ended the wait.
     """
 
     item: str
@@ -53,6 +58,7 @@ class PlannedFault(Struct, frozen=True):
     ranks: tuple[int, ...] = ()
     pattern: str | None = None
     is_at_source: bool = False
+    is_at_point: bool = False
 
     @property
     def name(self) -> str:
@@ -118,7 +124,8 @@ class Candidate(Struct, frozen=True):
         for time_s, index, is_stop in moments:
             fault = transient[index]
             if not is_stop and fault.pattern is not None:
-                steps.append(str(WaitForLog(time_s - last_s + _LOG_TIMEOUT_S, (ANY_NODE,), fault.pattern)))
+                wait = WaitForPoint if fault.is_at_point else WaitForLog
+                steps.append(str(wait(time_s - last_s + _LOG_TIMEOUT_S, (ANY_NODE,), fault.pattern)))
             elif round(time_s - last_s, 2):
                 steps.append(str(Wait(round(time_s - last_s, 2))))
             steps.append(f"stop {fault.name}" if is_stop else f"start {self._format_fault(fault)}")
@@ -191,6 +198,41 @@ class Candidate(Struct, frozen=True):
         # Every node keeps the same kinds of clients, or the failure would depend on which node is the leader.
         if (clients := self.nodes if self.nodes <= 2 else 2 * self.nodes) < self.clients:
             yield replace(self, clients=clients)
+
+
+class Episode(Candidate, frozen=True):
+    """A candidate whose steps stay as they are. They wait for each other's effects, so they have no times to edit."""
+
+    steps: Scenario = ()
+
+    @classmethod
+    def from_scenario(cls, load: Candidate, scenario: Scenario) -> Episode:
+        steps = parse_scenario(scenario)
+        faults = tuple(PlannedFault(spec.name, 0, 0) for spec in list_specs(steps))
+        seconds = sum(step.seconds if isinstance(step, Wait) else _TAIL_S for step in steps)
+        return cls(load.nodes, load.clients, load.rate, load.has_leader, faults, seconds, scenario)
+
+    def __str__(self) -> str:
+        points = [step.pattern for step in parse_scenario(self.steps) if isinstance(step, WaitForPoint)]
+        faults = ", ".join(fault.item for fault in self.faults) or "no fault"
+        return f"{faults} at /{points[0]}/" if len(points) == 1 else _count(len(self.faults), "fault")
+
+    @property
+    def seconds(self) -> float:
+        return self.quiet_s
+
+    def to_scenario(self) -> Scenario:
+        return self.steps
+
+    def with_nodes(self, count: int) -> Candidate:
+        return self  # the roles in its steps need the whole cluster
+
+    def amplify(self) -> Candidate:
+        return replace(self, rate=super().amplify().rate)
+
+    def list_simpler(self) -> Iterator[Candidate]:
+        if self.faults and not find_first_start(parse_scenario(self.steps)):
+            yield Candidate(self.nodes, self.clients, self.rate, self.has_leader, quiet_s=math.ceil(self.seconds))
 
 
 def _scale_ranks(fault: PlannedFault, old_count: int, count: int) -> tuple[int, ...]:

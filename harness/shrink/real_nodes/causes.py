@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from splitbrain.harness.nemesis.fault import NODES, ON
+from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.grudges import complete_grudge, one_way
 from splitbrain.harness.nemesis.option import format_fault
+from splitbrain.harness.nemesis.scenario import split_rounds
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
-from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
+from splitbrain.harness.shrink.real_nodes.candidate import Candidate, Episode, PlannedFault
 from splitbrain.harness.test import Test
 
 Span = tuple[float, float]
@@ -79,7 +80,7 @@ class Recording(Struct, frozen=True):
     def _plan(self, window: FaultWindow, order: Sequence[Node]) -> PlannedFault:
         """Return the window as a fault that is aimed at ranks, or that chooses its targets again."""
         aim, (begin_s, end_s) = fault_type(window.fault).aim(), _find_span(window)
-        request = {name: value for name, value in window.asked.items() if name not in (ON, NODES)}
+        request = {name: value for name, value in window.asked.items() if name not in (ON, AT, NODES)}
         if window.lasting:
             return PlannedFault(f"{format_fault(window.fault, request)}:lasting", begin_s, end_s)
         shape, targets = _find_targets(window, self.test.nodes)
@@ -89,8 +90,9 @@ class Recording(Struct, frozen=True):
         if is_at_source or targets:
             request = {name: value for name, value in request.items() if name != aim} | shape
         ranks = () if is_at_source else tuple(sorted(map(order.index, targets)))
-        pattern = str(window.asked[ON]) if ON in window.asked else None
-        return PlannedFault(format_fault(window.fault, request), begin_s, end_s, ranks, pattern, is_at_source)
+        pattern = next((str(window.asked[key]) for key in (ON, AT) if key in window.asked), None)
+        item = format_fault(window.fault, request)
+        return PlannedFault(item, begin_s, end_s, ranks, pattern, is_at_source, AT in window.asked)
 
 
 def _find_targets(window: FaultWindow, nodes: Sequence[Node]) -> tuple[dict[str, object], tuple[Node, ...]]:
@@ -131,6 +133,13 @@ def list_candidates(recording: Recording) -> list[Candidate]:
     earlier = [window for window in windows if window.begin_ns / 1e9 <= last_s]
     groups = [recording.to_whole_candidate(group) for group in (*combinations, earlier)]
     return list(dict.fromkeys([recording.to_candidate(()), *_rank_single_faults(recording, windows), *groups]))
+
+
+def list_episodes(test: Test, has_leader: bool) -> list[Candidate]:
+    """Return each round of the test's scenario alone, the last one first, and then all of them."""
+    load, rounds = (len(test.nodes), test.concurrency, test.rate, has_leader), split_rounds(test.steps)
+    scenarios = [*(tuple(map(str, steps)) for steps in reversed(rounds)), test.scenario or ()]
+    return [Episode.from_scenario(Candidate(*load), scenario) for scenario in dict.fromkeys(scenarios)]
 
 
 def _rank_single_faults(recording: Recording, windows: Sequence[FaultWindow]) -> list[Candidate]:

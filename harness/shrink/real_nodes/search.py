@@ -59,7 +59,6 @@ class ScenarioSearch:
     """One search within `budget_s`, of which it leaves a part for measuring the result."""
 
     def __init__(self, candidates: Sequence[Candidate], attempt: Attempt, budget_s: float) -> None:
-        """The first of the `candidates` has no fault."""
         self.scores: dict[Candidate, Score] = defaultdict(Score)
         self.reliable: Candidate | None = None
         """The simplest reliable candidate so far."""

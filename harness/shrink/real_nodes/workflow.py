@@ -15,7 +15,7 @@ from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.shrink.original import RecordedFailure
-from splitbrain.harness.shrink.real_nodes.causes import list_candidates
+from splitbrain.harness.shrink.real_nodes.causes import list_candidates, list_episodes
 from splitbrain.harness.shrink.real_nodes.clusters import (
     FreshClusters,
     choose_time_limit,
@@ -28,6 +28,7 @@ from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Size, Summary
 from splitbrain.harness.store import RunDirectory, Say, save
+from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
 
 
@@ -51,7 +52,10 @@ def shrink_to_scenario(
 
     with scratch_directory() as scratch:
         clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
-        candidates = list_candidates(read_recording(test, failure.artefact.schedule, failure.run, target))
+        if failure.artefact.scenario:
+            candidates = list_episodes(test, SYSTEMS.find(test.system).has_leader)
+        else:
+            candidates = list_candidates(read_recording(test, failure.artefact.schedule, failure.run, target))
         search = ScenarioSearch(candidates, clusters.attempt, began_s + wall_s - time.monotonic())
         measured, is_interrupted = list[Results](), False
         try:

@@ -1,0 +1,151 @@
+"""Draw the steps of a round, an *episode*. They know nothing about the system but its `Situation`.
+
+An episode for crash points provokes the activity in which rare file operations occur, and crashes a node at one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from random import Random
+
+from msgspec import Struct
+
+from splitbrain.harness.explore import profiles
+from splitbrain.harness.explore.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
+from splitbrain.harness.explore.sweep import KILL, Aim
+from splitbrain.harness.nemesis.scenario import (
+    Scenario,
+    Wait,
+    WaitForLeader,
+    WaitForPoint,
+    WaitForUpdate,
+    list_single_roles,
+)
+
+_ELECTIONS_IN_A_ROW = 3
+_SERVICE_WAIT_S = 8.0
+"""How long to wait for a point during normal service."""
+
+
+class Episodes(Struct, frozen=True):
+    """Each method returns the steps of an episode.
+
+    `patience_s` bounds a wait for the cluster. `power_failures` has the items that lose power, by kind.
+    """
+
+    situation: Situation
+    random: Random
+    patience_s: float
+    power_failures: Mapping[str, str]
+
+    def draw(self, profile: str, aim: Aim | None) -> Scenario:
+        """Return an episode of the profile. Those for crash points need an aim."""
+        if aim is None:
+            plain = {profiles.ELECTIONS: self._elect, profiles.POWER: self._lose_power, profiles.NESTED: self._nest}
+            return tuple(plain[profile]())
+        aimed = {
+            profiles.SERVICE: self._serve,
+            profiles.RECOVERY: self._recover,
+            profiles.REJOIN: self._rejoin,
+            profiles.MAJORITY: self._change_majority,
+            profiles.FIRST_START: self._start_first_time,
+        }
+        return tuple(aimed[profile](aim))
+
+    def _elect(self) -> list[str]:
+        """Depose several leaders. Without a known leader, try each node, for widely varying times."""
+        steps, roles = [self._wait(0.5)], self._list_roles()
+        for number in range(_ELECTIONS_IN_A_ROW):
+            # Mostly partitions, since only a node that keeps running can still act as the leader.
+            fault = self.random.choice(self.situation.select("partition", *HOLDING_FAULTS, "kill"))
+            if self.situation.has_leader:
+                waits = [str(WaitForLeader(self.patience_s)), self._wait(0.1, 0.5, 1.5)]
+                steps += [f"start {fault} on {'source' if number else 'leader'}", *waits]
+            else:
+                steps += [f"start {fault} on {roles[number]}", str(WaitForUpdate(self.patience_s))]
+                steps += [self._wait(0.5, 2, 5, 12)]
+            steps += [f"stop {fault}", self._wait(0.1, 0.5, 1.5)]
+        return steps
+
+    def _lose_power(self) -> list[str]:
+        item = self.random.choice(list(self.power_failures.values()))
+        return [self._wait(0.2, 1), f"start {item}:all", self._wait(0.3, 1), "stop disk"]
+
+    def _nest(self) -> list[str]:
+        """Hold one node, so that requests hang there, while another crashes and forgets them."""
+        random, situation = self.random, self.situation
+        held, crashed = random.sample(self._list_roles()[:3], 2)
+        hold, crash = (random.choice(situation.select(*names)) for names in (HOLDING_FAULTS, CRASHING_FAULTS))
+        first, second = random.sample([hold, crash], 2)
+        steps = [f"start {hold} on {held}", f"start {crash} on {crashed}", f"stop {first}", f"stop {second}"]
+        return [self._wait(0.5), *(text for step in steps for text in (step, self._wait(0.05, 0.3, 1.2)))]
+
+    # -- crash points
+
+    def _serve(self, aim: Aim) -> list[str]:
+        """Reach snapshots, compaction and the rotation of logs."""
+        if self.situation.has_leader and self.situation.can_fail_over and self.random.random() < 1 / 4:
+            reach = str(WaitForPoint(_SERVICE_WAIT_S, ("followers",), aim.pattern))
+            return [self._wait(0.3, 1), reach, *self._crash_and_fail_over(aim, ["leader"])]
+        reach = str(WaitForPoint(_SERVICE_WAIT_S, ("any",), aim.pattern))
+        return [self._wait(0.3, 1), reach, *self._crash(aim, self.random.choice(("source", "all", "all")))]
+
+    def _recover(self, aim: Aim) -> list[str]:
+        """Crash again while the cluster recovers from a crash."""
+        first = [self._wait(0.3, 1), "start kill on all", "stop kill"]
+        if aim.crash != KILL:  # only a power failure leaves something to repair
+            first = self._lose_power()
+        return [*first, self._reach_while_starting(aim, "any"), *self._crash(aim, "all")]
+
+    def _rejoin(self, aim: Aim) -> list[str]:
+        """Crash a node that catches up, alone or with others."""
+        leader, follower, *_ = self._list_roles()
+        can_lose_leader = self.situation.has_leader and self.situation.can_fail_over
+        is_leader_late = can_lose_leader and self.random.random() < 1 / 2
+        late = leader if is_leader_late else follower
+        steps = [self._wait(0.3), f"start kill on {late}"]
+        steps += [str(WaitForUpdate(self.patience_s))] if is_leader_late else []
+        steps += [self._wait(0.3, 1, 3), "stop kill", self._reach_while_starting(aim, late)]
+        if can_lose_leader and not is_leader_late and self.random.random() < 1 / 2:
+            return [*steps, *self._crash_and_fail_over(aim, [leader])]
+        return [*steps, *self._crash(aim, self.random.choice(("source", "all")))]
+
+    def _change_majority(self, aim: Aim) -> list[str]:
+        """Form a majority that depends on a stale node, crash it as that node catches up, and go on with another."""
+        leader, late, *others = self._list_roles()
+        count = len(self.situation.nodes)
+        partners, absent = [leader, *others[: count // 2 - 1]], others[count // 2 - 1 :]
+        hold = self.random.choice(self.situation.select(*HOLDING_FAULTS))
+        return [
+            *(self._wait(0.3), f"start kill on {late}", str(WaitForUpdate(self.patience_s)), self._wait(0.3, 1, 2)),
+            *(f"start {hold} on {', '.join(absent)}", f"start restart on {', '.join(partners)}", "stop restart"),
+            *("stop kill", self._reach_while_starting(aim, late)),
+            *self._crash_and_fail_over(aim, partners[: len(absent)], f"stop {hold}"),
+        ]
+
+    def _start_first_time(self, aim: Aim) -> list[str]:
+        return [self._reach_while_starting(aim, "any"), *self._crash(aim, "source")]
+
+    # -- parts
+
+    def _crash(self, aim: Aim, role: str, kill: str = "kill") -> list[str]:
+        """Crash the nodes as the aim says, and start them again."""
+        if aim.crash == KILL:
+            return [f"start {kill} on {role}", f"stop {kill}"]
+        return [f"start {self.power_failures[aim.crash]} on {role}", "stop disk"]
+
+    def _crash_and_fail_over(self, aim: Aim, absent: Sequence[str], *more: str) -> list[str]:
+        """Crash the held node, and let it serve while the others are down, so that they cannot repair what it lost."""
+        crash = self._crash(aim, "source", kill="restart")
+        return [f"start kill on {', '.join(absent)}", *crash, *more, str(WaitForUpdate(self.patience_s)), "stop kill"]
+
+    def _reach_while_starting(self, aim: Aim, role: str) -> str:
+        return str(WaitForPoint(self.patience_s, (role,), aim.pattern, while_starting=True))
+
+    def _wait(self, *seconds: float) -> str:
+        return str(Wait(self.random.choice(seconds)))
+
+    def _list_roles(self) -> list[str]:
+        """Return a role for each node, beginning with the leader if there is one."""
+        nodes = self.situation.nodes
+        return list_single_roles(len(nodes)) if self.situation.has_leader else self.random.sample(nodes, len(nodes))

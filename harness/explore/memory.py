@@ -1,0 +1,60 @@
+"""Keep the sweep of each system in the store, so that the runs of a campaign and of later nights continue it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from splitbrain.harness import untrusted
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.explore.sweep import Sweep
+from splitbrain.harness.store import Say, save
+from splitbrain.harness.untrusted import BadRecord
+
+DIRECTORY = ".points"
+
+
+class Memory:
+    """The file of one `subject`, which describes all that decides which points there are and what they do."""
+
+    def __init__(self, store: Path, subject: object, say: Say) -> None:
+        self._path = store / DIRECTORY / f"{hashlib.sha256(repr(subject).encode()).hexdigest()[:16]}.json"
+        self._say = say
+        self._sweep = Sweep()
+        self._is_usable = True
+
+    @contextmanager
+    def open(self) -> Iterator[Sweep]:
+        """Yield the sweep, and save it afterwards. Other runs wait meanwhile.
+
+        No verdict depends on the file. If it cannot be used, the run says so and goes on with what it knows.
+        """
+        with ExitStack() as stack:
+            with self._tolerate_errors():
+                self._load(stack)
+            yield self._sweep
+            with self._tolerate_errors():
+                if self._is_usable:
+                    save(self._path, self._sweep)
+
+    def _load(self, stack: ExitStack) -> None:
+        import fcntl  # only real nodes have points, and they need Linux
+
+        if self._is_usable:
+            self._path.parent.mkdir(parents=True, exist_ok=True)
+            directory = os.open(self._path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+            stack.callback(os.close, directory)
+            fcntl.flock(directory, fcntl.LOCK_EX)
+            if os.path.lexists(self._path):
+                self._sweep = untrusted.load(self._path, Sweep)
+
+    @contextmanager
+    def _tolerate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, BadRecord, EnvironmentFailure) as error:
+            self._is_usable = False
+            self._say(f"crash points are not remembered: {error}; repair or delete {self._path}")

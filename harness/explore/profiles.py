@@ -1,0 +1,133 @@
+"""The profiles of `--nemesis explore`. An even mix of faults hardly ever creates the conditions that a bug needs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from splitbrain.harness.escape import short
+from splitbrain.harness.nemesis.option import Exploration
+
+LOAD, ELECTIONS, POWER, NESTED, MIX = "load", "elections", "power", "nested", "mix"
+POINTS: Final = "points"
+SERVICE, RECOVERY, REJOIN, MAJORITY, FIRST_START = POINT_PROFILES = tuple(
+    f"{POINTS}-{activity}" for activity in ("service", "recovery", "rejoin", "majority", "first-start")
+)
+
+PROFILES: Final = {
+    LOAD: "no faults, many clients and no rate limit",
+    ELECTIONS: "leaders are cut off or stopped until another node leads",
+    POWER: "all nodes lose power, again and again",
+    NESTED: "one node is held while another crashes",
+    MIX: "random faults of all kinds",
+    SERVICE: "crashes at file operations during normal service",
+    RECOVERY: "crashes at file operations during recovery",
+    REJOIN: "crashes at file operations of a node that rejoins",
+    MAJORITY: "crashes at file operations during a change of majority",
+    FIRST_START: "crashes at file operations during the first start",
+}
+"""Consecutive seeds take these in turn, without those that are not possible."""
+
+HOLDING_FAULTS: Final = ("partition", "pause")
+CRASHING_FAULTS: Final = ("kill", "restart")
+
+LOAD_CLIENTS: Final = 20
+LOAD_OPERATIONS: Final = 100_000
+"""So many operations of any built-in workload can be checked in seconds."""
+SIMULATED_LOAD_OPERATIONS: Final = 10_000
+"""Simulated operations take far longer than the virtual time that they cover."""
+
+NESTED_OPERATION_TIMEOUT_S: Final = 5.0
+"""Longer than a node is held, so that a client's own retry can reach another node."""
+
+STRESS_SHARE: Final = 0.75
+"""The share of runs with stress settings. The others have the defaults, with which the system is deployed."""
+
+_MIN_NODES_FOR_FAILOVER = 3
+
+
+class Situation(Struct, frozen=True):
+    """What a run has to work with. `no_points` says why there are no crash points, if there are none."""
+
+    nodes: Sequence[str]
+    has_leader: bool
+    has_failover: bool
+    faults: Collection[str]
+    no_points: str | None = None
+
+    @property
+    def can_fail_over(self) -> bool:
+        return self.has_failover and len(self.nodes) >= _MIN_NODES_FOR_FAILOVER
+
+    def select(self, *names: str) -> list[str]:
+        """Return those of the faults that are possible."""
+        return [name for name in names if name in self.faults]
+
+
+def find_obstacle(profile: str, situation: Situation) -> str | None:
+    """Return why the profile is not possible, or None if it is."""
+    if profile in POINT_PROFILES and situation.no_points:
+        return situation.no_points
+    if profile in (ELECTIONS, NESTED, REJOIN, MAJORITY) and len(situation.nodes) == 1:
+        return "there is only one node"
+    if profile in (ELECTIONS, MAJORITY) and not situation.can_fail_over:
+        return "it needs three nodes" if situation.has_failover else "the system has no failover"
+    for alternatives in _list_needs(profile):
+        if not situation.select(*alternatives):
+            return f"it needs the fault {' or '.join(alternatives)}"
+    return "every fault is excluded" if profile == MIX and not situation.faults else None
+
+
+def describe_impossible(names: Sequence[str], situation: Situation) -> dict[str, str]:
+    """Return the reasons why some of the profiles are not possible, each under the names of those that it rules out."""
+    groups: dict[str, list[str]] = {}
+    for name in names:
+        if obstacle := find_obstacle(name, situation):
+            groups.setdefault(obstacle, []).append(name)
+    every = ", ".join(POINT_PROFILES)
+    return {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
+
+
+def _list_needs(profile: str) -> Iterator[Sequence[str]]:
+    """Yield groups of faults. The profile needs one of each."""
+    if profile in POINT_PROFILES:
+        yield from ((name,) for name in CRASHING_FAULTS)
+    if profile in (NESTED, MAJORITY):
+        yield from (HOLDING_FAULTS, CRASHING_FAULTS)
+    if profile == ELECTIONS:
+        yield (*HOLDING_FAULTS, "kill")
+    if profile == POWER:
+        yield ("disk",)
+
+
+def list_episode_faults(profile: str) -> Sequence[str]:
+    """Return the faults that a run of a profile other than `LOAD` and `MIX` may inject."""
+    return (*HOLDING_FAULTS, *CRASHING_FAULTS, *(() if profile in (ELECTIONS, NESTED) else ("disk",)))
+
+
+def list_excluded_faults(names: Collection[str]) -> set[str]:
+    """Return the names, and the faults that include one of them: a restart or a power failure is also a kill."""
+    return {*names, *(("restart", "disk") if "kill" in names else ())}
+
+
+def list_requested(exploration: Exploration) -> list[str]:
+    """Return the profiles that the user asks for."""
+    wanted = exploration.profiles or PROFILES
+    return [name for name in PROFILES if _is_listed(name, wanted) and not _is_listed(name, exploration.excluded)]
+
+
+def _is_listed(profile: str, names: Collection[str]) -> bool:
+    return profile in names or (profile in POINT_PROFILES and POINTS in names)
+
+
+def find_name_problems(exploration: Exploration, faults: Collection[str]) -> Iterator[str]:
+    """Yield a message for each name that is neither a profile nor, if it is excluded, one of these faults."""
+    profiles = [*PROFILES, POINTS]
+    for name in exploration.profiles:
+        if name not in profiles:
+            yield f"--nemesis explore:{short(name)}: unknown profile; choose from {', '.join(profiles)}"
+    for name in exploration.excluded:
+        if name not in (*profiles, *faults):
+            yield f"--nemesis -{short(name)}: unknown fault or profile; choose from {', '.join([*faults, *profiles])}"
