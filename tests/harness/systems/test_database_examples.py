@@ -1,9 +1,10 @@
-"""The Galera and MongoDB examples under partitions: strict reads are consistent, and weak reads are not."""
+"""The Galera, MongoDB and MySQL examples: strict settings are consistent, and weak ones are not."""
 
 from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 
 import pytest
 
@@ -41,3 +42,17 @@ def test_mongodb(tmp_path, reads, verdict):
     assert results["checks"]["linearizable"]["verdict"] == verdict, results["reason"]
     assert results["checks"]["log-patterns"]["verdict"] == "valid"
     assert not list((tmp_path / "run").glob("*/data/*"))
+
+
+def has_mysql():
+    """Return whether `mysqld` is that of MySQL. MariaDB installs one too."""
+    return shutil.which("mysqld") and b"MariaDB" not in subprocess.check_output(["mysqld", "--version"])
+
+
+@pytest.mark.parametrize(("isolation", "verdict"), [("serializable", "valid"), ("repeatable-read", "invalid")])
+def test_mysql(tmp_path, isolation, verdict):
+    if not has_mysql():
+        pytest.skip("MySQL is not installed")
+    options = f"--nodes 1 --nemesis none --time-limit 5 --seed 1 --tuning logs=small,isolation={isolation}"
+    results = run_test(tmp_path, ROOT / "examples" / "mysql" / "mysql.py", options)
+    assert results["verdict"] == verdict, results["reason"]
