@@ -1,0 +1,49 @@
+"""The benchmark of known bugs counts a violation only if the run identifies the bug."""
+
+from __future__ import annotations
+
+import json
+from importlib import import_module
+
+import pytest
+
+from support import ROOT
+
+OLD_EPOCH = "java.io.IOException: The current epoch, 1, is older than the last zxid, 8589934593"
+NO_MEMBERS = "restarting member 8e in cluster cd at commit index 0\npublish error: request timed out\n"
+
+
+@pytest.mark.parametrize(
+    ("target", "check", "rule", "fault", "log", "numbers"),
+    [
+        ("etcd-3.4.16", "linearizable", "lost write", ("disk", 21), "", [1]),
+        ("etcd-3.4.16", "linearizable", "lost write", ("disk", 30), "", []),
+        ("etcd-3.4.23", "recovery", "no answer", ("kill", 0), NO_MEMBERS, [10]),
+        ("etcd-3.4.23", "recovery", "no answer", ("kill", 0), NO_MEMBERS + "ready to serve", []),
+        ("zookeeper", "linearizable", "lost write", ("kill", 21), "Truncating log", [6]),
+        ("zookeeper", "linearizable", "a version goes back", ("pause", 21), "Truncating log", []),
+        ("zookeeper", "recovery", "a node exited", ("kill", 21), OLD_EPOCH, [8]),
+        ("nats", "linearizable", "lost write", ("kill", 21), "", []),  # there is no block 10
+        ("pysyncobj", "linearizable", "lost write", ("kill", 21), "", [11]),
+        ("pysyncobj", "linearizable", "lost write", ("partition", 21), "", [12]),
+    ],
+)
+def test_a_violation_is_a_known_bug_or_another_signature(
+    tmp_path, monkeypatch, target, check, rule, fault, log, numbers
+):
+    monkeypatch.syspath_prepend(ROOT / "benchmarks")
+    known_bugs = import_module("known_bugs")
+    write = {"f": "write", "status": "ok", "call_time": 20e9, "return_time": 20.1e9}
+    read = {"f": "read", "status": "ok", "call_time": 23e9, "return_time": 23.1e9}
+    violation = {"rule": rule, "window": [write, read], "blocked": read}
+    results = {
+        "checks": {check: {"verdict": "invalid", "violation": violation, "others": []}},
+        "faults": [{"fault": fault[0], "begin": fault[1], "end": fault[1] + 1}],
+    }
+    (tmp_path / "results.json").write_text(json.dumps(results))
+    (tmp_path / "row.json").write_text('{"verdict": "invalid"}')
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1" / "node.log").write_text(log)
+    findings = known_bugs.Findings()
+    findings.add_run(tmp_path, known_bugs.TARGETS[target].bugs)
+    assert (list(findings.bugs), len(findings.others)) == (numbers, 0 if numbers else 1)
