@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.checks.exercised import PointRow, list_warnings, rank_points
+from splitbrain.harness.explore.profiles import ELECTIONS
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.untrusted import MAX_INTEGER, Count
 
@@ -44,7 +45,7 @@ def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
         failovers=min(sum(failovers), MAX_INTEGER) if failovers else None,
         profiles=dict(sorted(profiles.items())),
         points=points,
-        warnings=list_warnings(lacks_failover, has_explored="elections" in profiles, points=points),
+        warnings=list_warnings(lacks_failover, has_explored=ELECTIONS in profiles, points=points),
     )
 
 

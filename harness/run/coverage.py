@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from splitbrain.harness.checks.exercised import list_warnings
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.explore.profiles import ELECTIONS, MIX
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
 
 _MIN_NODES_FOR_FAILOVER = 3
-_PROFILES_AIMED_AT_LEADER = ("elections", "mix")
 
 
 def add_coverage(results: Results, test: Test, system: System, observations: RunObservations) -> Results:
@@ -21,7 +21,7 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         return results
     failovers = observations.leadership.failovers
     expects_failover = system.has_leader and system.has_failover and len(test.nodes) >= _MIN_NODES_FOR_FAILOVER
-    is_aimed = bool(test.nemesis) and results.profile in (UNSET, *_PROFILES_AIMED_AT_LEADER)
+    is_aimed = bool(test.nemesis) and results.profile in (UNSET, ELECTIONS, MIX)
     warnings = list_warnings(
         lacks_failover=expects_failover and is_aimed and not failovers,
         has_explored=results.profile is not UNSET,

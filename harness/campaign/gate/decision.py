@@ -22,6 +22,7 @@ from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.explore.profiles import LOAD, MIX
 from splitbrain.harness.failure_rate import runs_needed, upper_bound
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.option import DEFAULT, NONE, is_exploring, parse_nemesis
@@ -31,8 +32,6 @@ from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
-
-_LOAD_ONLY = "explore:load"
 
 
 class PlannedRuns(msgspec.Struct, frozen=True):
@@ -348,8 +347,9 @@ def _check_faults(rows: Sequence[Row], minimum: int) -> Finding:
     if missing:
         reason = f"fewer than {minimum} proven faults: {'; '.join(missing[:5])}"
         return Finding("coverage of faults", Verdict.UNKNOWN, reason)
-    kinds = "" if any(is_exploring(cell.nemesis) for cell in by_cell) else " of each kind"
-    return Finding("coverage of faults", Verdict.VALID, f"at least {minimum}{kinds} in every cell")
+    explores = any(is_exploring(cell.nemesis) for cell in by_cell)
+    scope = "in every cell whose profiles had faults" if explores else "of each kind in every cell"
+    return Finding("coverage of faults", Verdict.VALID, f"at least {minimum} {scope}")
 
 
 def _count_required_faults(cell: Cell, rows: Sequence[Row]) -> dict[str, int]:
@@ -362,8 +362,9 @@ def _count_required_faults(cell: Cell, rows: Sequence[Row]) -> dict[str, int]:
     counts = {kind: sum(row.faults.get(kind, 0) for row in rows) for kind in kinds}
     if not is_exploring(cell.nemesis):
         return counts
-    total = {} if cell.nemesis == _LOAD_ONLY else {"any fault": sum(sum(row.faults.values()) for row in rows)}
-    return total | (counts if any(row.profile == "mix" for row in rows) else {})
+    profiles = {row.profile for row in rows}
+    required = {} if profiles == {LOAD} else {"any fault": sum(sum(row.faults.values()) for row in rows)}
+    return required | (counts if MIX in profiles else {})
 
 
 def _check_threshold(threshold: Threshold, rows: Sequence[Row]) -> Finding:
