@@ -28,7 +28,7 @@ splitbrain:
     - splitbrain campaign ready/pull-request.toml --env sim --gate --report junit,markdown --to report
 
 # Needs a runner with `privileged = true`, as every use of docker:dind does. On any other runner, remove `services` and
-# `variables`, and add `--env sim`.
+# `variables`, and add `--env sim --points-hit 0`.
 splitbrain-night:
   extends: .splitbrain
   timeout: 3h  # the most that GitLab's hosted runners allow; --wall leaves time for the last runs and the report
