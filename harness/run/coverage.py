@@ -20,7 +20,8 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     if observations.leadership is None:
         return results
     failovers = observations.leadership.failovers
-    expects_failover = system.has_leader and system.has_failover and len(test.nodes) >= _MIN_NODES_FOR_FAILOVER
+    has_failover = system.has_leader and system.has_failover_with(test.settings())
+    expects_failover = has_failover and len(test.nodes) >= _MIN_NODES_FOR_FAILOVER
     is_aimed = bool(test.nemesis) and results.profile in (UNSET, ELECTIONS, MIX)
     warnings = list_warnings(
         lacks_failover=expects_failover and is_aimed and not failovers,

@@ -59,6 +59,8 @@ grep -qs '^[1-9]' data/postmaster.pid || rm -f data/postmaster.pid
 exec $become "$server" -D data -p PORT -h '*' -k '' -c dynamic_shared_memory_type=mmap -c $keep OPTIONS
 """
 
+_END_OF_SETUP = '[ "$1" != setup ] || exit 0'
+
 _INITIALIZE = """$become initdb -D data -U postgres --locale=C --wal-segsize=SEGMENT_MB --no-sync
     echo 'host all,replication all all trust' >>data/pg_hba.conf"""
 
@@ -110,7 +112,8 @@ class PostgreSQL(InstalledSystem):
 
     def setup_commands(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[list[str]]:
         """Create or copy the database. Neither `initdb` nor `pg_basebackup` is meant to survive a crash."""
-        return [["sh", "start.sh", "setup"]]
+        is_own_script = _END_OF_SETUP in self.files(node, nodes).get("start.sh", "")  # a subclass may have another
+        return [["sh", "start.sh", "setup"]] if is_own_script else []
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         return ["sh", "start.sh"]

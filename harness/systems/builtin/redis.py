@@ -64,9 +64,9 @@ class Redis(InstalledSystem):
     election = b"MASTER MODE enabled"
     definite = (RedisError, ConnectionRefusedError)
 
-    def __init__(self, **options: Any) -> None:  # noqa: ANN401 - those of `System`
-        super().__init__(**options)
-        self.has_failover |= self.tuning.get("failover") == "sentinel"
+    @classmethod
+    def has_failover_with(cls, tuning: Mapping[str, str | int]) -> bool:
+        return cls.has_failover or tuning.get("failover") == "sentinel"
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         first = nodes[0]

@@ -65,5 +65,5 @@ def test_a_subclass_with_its_own_settings_draws_none_of_the_others(name):
 
 def test_redis_fails_over_only_with_sentinel():
     redis = SYSTEMS.find("redis")
-    assert not redis().has_failover
-    assert redis(tuning={"failover": "sentinel"}).has_failover
+    assert not redis.has_failover_with({})
+    assert redis.has_failover_with({"failover": "sentinel"})
