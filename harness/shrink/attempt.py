@@ -30,17 +30,27 @@ _SHORT_RECOVERY_S = 6.0
 
 _MAX_OPERATIONS_FOR_CONTROL_RUN = 60
 
+_SIGNS_OF_LOST_DATA = ("lost write", "stale read", "a version goes back", "two values under one version")
+
 
 class Target(msgspec.Struct, frozen=True):
-    """The failure to preserve: the same check and rule, and optionally the same shape. Other checks may fail too."""
+    """The failure to preserve: the same check and rule, and optionally the same shape. Other checks may fail too.
+
+    If the failure `follows_point`, data that is lost there may show as a violation of another rule each time.
+    """
 
     signature: Signature
     same_shape: bool = False
     may_be_legacy: bool = False
+    follows_point: bool = False
 
     def find_in(self, results: Results) -> Signature | None:
         """Return the signature of a violation in `results` that matches this target, or None."""
-        return find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy)
+        found = find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy)
+        is_lost_data = self.follows_point and not self.same_shape and self.signature.rule in _SIGNS_OF_LOST_DATA
+        rules = _SIGNS_OF_LOST_DATA if is_lost_data else ()
+        alike = (find_recurrence(replace(self.signature, rule=rule), results, may_be_legacy=False) for rule in rules)
+        return found or next(filter(None, alike), None)
 
 
 class Reproduction(msgspec.Struct, frozen=True):

@@ -69,7 +69,8 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
         raise UsageError(
             f"{path}: {subject} failed in this run; `splitbrain runs --verdict invalid` lists those to shrink"
         )
-    target = Target(matches[0], same_shape, may_be_legacy=not (results and results.legacy_signatures))
+    follows_point = any(AT in window.asked for window in artefact.schedule)
+    target = Target(matches[0], same_shape, not (results and results.legacy_signatures), follows_point)
     test = artefact.definition
     operations = len(test.operations) if test.operations else results.operations.get("total") if results else None
     size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)

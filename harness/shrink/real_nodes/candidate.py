@@ -204,25 +204,27 @@ class Episode(Candidate, frozen=True):
     """A candidate whose steps stay as they are. They wait for each other's effects, so they have no times to edit."""
 
     steps: Scenario = ()
+    tuning: str | None = None
 
     @classmethod
-    def from_scenario(cls, load: Candidate, scenario: Scenario) -> Episode:
+    def from_scenario(cls, load: Candidate, scenario: Scenario, tuning: str | None) -> Episode:
         steps = parse_scenario(scenario)
         faults = tuple(PlannedFault(spec.name, 0, 0) for spec in list_specs(steps))
         seconds = sum(step.seconds if isinstance(step, Wait) else _TAIL_S for step in steps)
-        return cls(load.nodes, load.clients, load.rate, load.has_leader, faults, seconds, scenario)
+        return cls(load.nodes, load.clients, load.rate, load.has_leader, faults, seconds, scenario, tuning)
 
     def __str__(self) -> str:
         points = [step.pattern for step in parse_scenario(self.steps) if isinstance(step, WaitForPoint)]
         faults = ", ".join(fault.item for fault in self.faults) or "no fault"
-        return f"{faults} at /{points[0]}/" if len(points) == 1 else _count(len(self.faults), "fault")
+        faults = f"{faults} at /{points[0]}/" if len(points) == 1 else _count(len(self.faults), "fault")
+        return f"{faults} ({self.tuning or 'default settings'})"
 
     @property
     def seconds(self) -> float:
         return self.quiet_s
 
-    def to_scenario(self) -> Scenario:
-        return self.steps
+    def apply_to(self, test: Test) -> Test:
+        return with_scenario(replace(test, rate=self.rate, tuning=self.tuning), self.steps)
 
     def with_nodes(self, count: int) -> Candidate:
         return self  # the roles in its steps need the whole cluster
@@ -232,7 +234,7 @@ class Episode(Candidate, frozen=True):
 
     def list_simpler(self) -> Iterator[Candidate]:
         if self.faults and not find_first_start(parse_scenario(self.steps)):
-            yield Candidate(self.nodes, self.clients, self.rate, self.has_leader, quiet_s=math.ceil(self.seconds))
+            yield replace(self, faults=(), steps=(str(Wait(math.ceil(self.seconds))),))
 
 
 def _scale_ranks(fault: PlannedFault, old_count: int, count: int) -> tuple[int, ...]:

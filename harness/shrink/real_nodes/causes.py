@@ -26,6 +26,7 @@ _AFTERMATH_S = 1.0
 """How long after its end a fault is still a suspect."""
 _LOOK_BACK_S = 4.0
 _MAX_COMBINATIONS = 2
+_MAX_SINGLE_ROUNDS = 3
 
 _SINGLE_FAULT_S = 4.0
 """A fault that is tried alone lasts at least this long. In the run, other faults may have prolonged its effect."""
@@ -135,11 +136,15 @@ def list_candidates(recording: Recording) -> list[Candidate]:
     return list(dict.fromkeys([recording.to_candidate(()), *_rank_single_faults(recording, windows), *groups]))
 
 
-def list_episodes(test: Test, has_leader: bool) -> list[Candidate]:
-    """Return each round of the test's scenario alone, the last one first, and then all of them."""
-    load, rounds = (len(test.nodes), test.concurrency, test.rate, has_leader), split_rounds(test.steps)
-    scenarios = [*(tuple(map(str, steps)) for steps in reversed(rounds)), test.scenario or ()]
-    return [Episode.from_scenario(Candidate(*load), scenario) for scenario in dict.fromkeys(scenarios)]
+def list_episodes(test: Test, has_leader: bool, own_tuning: str | None) -> list[Candidate]:
+    """Return each of the last rounds of the test's scenario alone, the very last first, and then all rounds.
+
+    The last round is first tried with the user's `own_tuning`, since the failure may not need what was drawn.
+    """
+    load = Candidate(len(test.nodes), test.concurrency, test.rate, has_leader)
+    rounds = [tuple(map(str, steps)) for steps in reversed(split_rounds(test.steps)[-_MAX_SINGLE_ROUNDS:])]
+    drawn = [Episode.from_scenario(load, scenario, test.tuning) for scenario in (*rounds, test.scenario or ())]
+    return list(dict.fromkeys([Episode.from_scenario(load, rounds[0], own_tuning), *drawn]))
 
 
 def _rank_single_faults(recording: Recording, windows: Sequence[FaultWindow]) -> list[Candidate]:

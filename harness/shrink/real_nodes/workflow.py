@@ -53,7 +53,8 @@ def shrink_to_scenario(
     with scratch_directory() as scratch:
         clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
         if failure.artefact.scenario:
-            candidates = list_episodes(test, SYSTEMS.find(test.system).has_leader)
+            own_tuning = failure.artefact.definition.as_requested.tuning
+            candidates = list_episodes(test, SYSTEMS.find(test.system).has_leader, own_tuning)
         else:
             candidates = list_candidates(read_recording(test, failure.artefact.schedule, failure.run, target))
         search = ScenarioSearch(candidates, clusters.attempt, began_s + wall_s - time.monotonic())
