@@ -44,6 +44,8 @@ class DiskSetting(msgspec.Struct, frozen=True):
     """If not 0, the node hangs just before this step of its syncs, counted from now."""
     posix: bool | msgspec.UnsetType = msgspec.UNSET
     """A power failure may lose whatever POSIX allows, and not only what ext4 may lose. Only for the disk layer."""
+    midway: bool | msgspec.UnsetType = msgspec.UNSET
+    """A torn append ends in its middle. At a crash point, other crashes already keep all of it or none."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.sync_delay_ms < float("inf"):

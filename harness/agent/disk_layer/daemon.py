@@ -99,7 +99,7 @@ class Daemon:
                     file.was_written = False
 
     def lose_power(
-        self, torn: bool = False, posix: bool = False, seed: int = 0, spared: Collection[str] = ()
+        self, torn: bool = False, posix: bool = False, seed: int = 0, spared: Collection[str] = (), midway: bool = False
     ) -> power_loss.Losses:
         """Lose what is not durable, and return what that was. The node must be down.
 
@@ -108,7 +108,7 @@ class Daemon:
         with self._bypass_kernel():
             for file in self._find_files(spared):
                 self._disk.clear_log(file)
-            return power_loss.lose_power(self._disk, torn=torn, posix=posix, random=Random(seed))
+            return power_loss.lose_power(self._disk, torn=torn, posix=posix, random=Random(seed), midway=midway)
 
     def keep_failed_writes(self) -> None:
         """Have the next sync write the pages that failed ones have dropped."""

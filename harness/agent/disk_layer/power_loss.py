@@ -26,10 +26,11 @@ class Losses(TypedDict):
     more_names: int
 
 
-def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random) -> Losses:
+def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random, midway: bool = False) -> Losses:
     """Lose what is not durable: all of it, or if `torn` a random part. What remains is durable, and nothing is held.
 
     With `posix`, durable is only what POSIX promises. Otherwise it is what ext4 does with its default options.
+    With `midway`, a torn append is never kept whole, and lost whole only if it is short.
     """
     journal = disk.journal
     former_paths = _map_paths(disk)
@@ -45,7 +46,7 @@ def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random) -
     lost_sizes: Counter[str] = Counter()
     for file in list(disk.files.values()):
         if file in paths:
-            lost_size = _roll_back(file, None if posix else last_commit, random if torn else None)
+            lost_size = _roll_back(file, None if posix else last_commit, random if torn else None, midway)
         else:
             lost_size = _measure_data(file, 0)
         if lost_size and (path := former_paths.get(file) or paths.get(file)):
@@ -73,13 +74,13 @@ def _recount_names(disk: VolatileDisk) -> None:
         inode.name_count = counts[inode]
 
 
-def _roll_back(file: File, last_commit: int | None, random: Random | None) -> int:
+def _roll_back(file: File, last_commit: int | None, random: Random | None, midway: bool) -> int:
     """Undo the batches that do not survive, and return how many written bytes that loses.
 
     `last_commit` is None under POSIX. With `random`, the oldest of those batches may survive in part.
     """
     if last_commit is not None:
-        return _roll_back_to_commit(file, last_commit, random)
+        return _roll_back_to_commit(file, last_commit, random, midway)
     if not file.batches:
         return 0
     oldest, *later = file.batches[random.randrange(len(file.batches)) :] if random else file.batches
@@ -87,7 +88,7 @@ def _roll_back(file: File, last_commit: int | None, random: Random | None) -> in
     return lost_size + (_tear_freely(file, oldest, random) if random else _undo(file, oldest))
 
 
-def _roll_back_to_commit(file: File, last_commit: int, random: Random | None) -> int:
+def _roll_back_to_commit(file: File, last_commit: int, random: Random | None, midway: bool) -> int:
     """Undo everything from the first batch that is lost, and then repeat the changes of size that are committed."""
 
     def is_committed(batch: Batch) -> bool:
@@ -101,7 +102,7 @@ def _roll_back_to_commit(file: File, last_commit: int, random: Random | None) ->
     lost_size = 0
     for batch in reversed(undone):
         is_torn = tearable and batch is undone[0]
-        lost_size += _tear_in_order(file, batch, random) if random and is_torn else _undo(file, batch)
+        lost_size += _tear_in_order(file, batch, random, midway) if random and is_torn else _undo(file, batch)
     for batch in filter(is_committed, undone):
         if batch.discard:
             file.apply(batch.discard)
@@ -113,10 +114,13 @@ def _undo(file: File, batch: Batch) -> int:
     return 0 if batch.discard else lost_size
 
 
-def _tear_in_order(file: File, batch: Batch, random: Random) -> int:
+def _tear_in_order(file: File, batch: Batch, random: Random, midway: bool) -> int:
     """Keep any of the overwritten pages, and the appended ones up to some point."""
     between = random.randint(batch.old_size, file.size)
     size = random.choice((batch.old_size, max(batch.old_size, between - between % PAGE_SIZE), file.size))
+    if midway:
+        first = batch.old_size - batch.old_size % PAGE_SIZE + PAGE_SIZE
+        size = random.choice(range(first, file.size, PAGE_SIZE) or [min(batch.old_size, file.size)])
     pages = _draw_lost_pages(batch, random)
     if size > batch.old_size:  # the first appended bytes share a page with the last old ones
         pages.pop(batch.old_size // PAGE_SIZE, None)

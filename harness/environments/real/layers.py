@@ -164,7 +164,8 @@ class NodeLayers:
 
     async def _repair_disk(self, node: Node, setting: DiskSetting) -> None:
         if setting.volatile:
-            await self._kill_and_damage(node, "lose_power", torn=setting.torn, posix=setting.posix is True)
+            options = {"torn": setting.torn, "posix": setting.posix is True, "midway": setting.midway is True}
+            await self._kill_and_damage(node, "lose_power", **options)
             await self._search.watch(node)
         if node in self._nodes_with_errors:
             # Many correct programs stop serving after a disk error, until an operator restarts them.

@@ -242,6 +242,8 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             setting = replace(setting, sync_delay_ms=0.0)
         if self.model == "posix" and setting.volatile:
             setting = replace(setting, posix=True)
+        if self.at and self.kind == "torn":
+            setting = replace(setting, midway=True)
         # A fault on a disk that receives no writes could not be proved. A node at a point writes, but may not answer.
         candidates = view if self.at else self._exclude_idle_disks(view.only_with_leader)
         nodes = choose_nodes(self.target, candidates, random)
