@@ -44,7 +44,7 @@ class Run:
     def __init__(self, directory: Path) -> None:
         results = json.loads((directory / "results.json").read_bytes())
         self.directory, self.faults = directory, results["faults"]
-        self.hit_points = [row["point"] for row in results.get("points", ()) if row.get("hit")]
+        self.last_point = next((row["point"]["name"] for row in reversed(self.faults) if "point" in row), "")
         self.logs = [log.read_text(errors="replace") for log in directory.glob("n*/node.log")]
         self.violations = [
             (name, failure["violation"])
@@ -96,8 +96,8 @@ def is_block_order_loss(run: Run, violation: Violation) -> bool:
 
 def is_epoch_loss(run: Run, violation: Violation) -> bool:
     """Return whether a write was lost, and a node discarded transactions or crashed as it adopted an epoch."""
-    has_cause = run.has_logged("Truncating log") or any("currentEpoch" in point for point in run.hit_points)
-    return violation["rule"] == "lost write" and has_cause
+    has_cause = run.has_logged("Truncating log") or "-> currentEpoch" in run.last_point
+    return violation["rule"] in LOSSES and has_cause
 
 
 def is_journal_loss(run: Run, violation: Violation) -> bool:

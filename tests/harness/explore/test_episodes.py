@@ -1,0 +1,79 @@
+"""Every episode is a valid scenario that uses only what its situation has."""
+
+from random import Random
+
+import pytest
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+from splitbrain import simulate
+from splitbrain.harness.definition import node_names
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.explore import profiles
+from splitbrain.harness.explore.episodes import Episodes
+from splitbrain.harness.explore.sweep import CRASHES, Aim
+from splitbrain.harness.nemesis.scenario import Start, find_role_problems, list_specs, parse_scenario
+
+FAULTS = ("partition", "pause", "kill", "restart", "disk")
+
+
+@given(
+    profile=st.sampled_from(sorted(profiles.PROFILES.keys() - {"load", "mix"})),
+    nodes=st.integers(1, 7),
+    has_leader=st.booleans(),
+    has_failover=st.booleans(),
+    excluded=st.sets(st.sampled_from(FAULTS), max_size=2),
+    crash=st.sampled_from(CRASHES),
+    seed=st.integers(),
+)
+def test_an_episode_is_a_scenario_for_its_cluster(profile, nodes, has_leader, has_failover, excluded, crash, seed):
+    situation = profiles.Situation(node_names(nodes), has_leader, has_failover, set(FAULTS) - excluded)
+    assume(profiles.find_obstacle(profile, situation) is None and (crash == "kill" or "disk" not in excluded))
+    aim = Aim(crash, "^after ", (), 0) if profile in profiles.POINT_PROFILES else None
+    scenario = Episodes(situation, Random(seed), 30, {"lose": "disk:lose", "torn": "disk:torn"}).draw(profile, aim)
+    steps = parse_scenario(scenario)
+    assert not list(find_role_problems(scenario, situation.nodes, has_leader))
+    assert {spec.name for spec in list_specs(steps)} <= situation.faults
+    assert parse_scenario(list(map(str, steps))) == steps
+
+
+@pytest.mark.parametrize("nodes", range(3, 8))
+def test_both_majorities_of_an_episode_have_enough_nodes(nodes):
+    situation = profiles.Situation(node_names(nodes), True, True, FAULTS)
+    steps = parse_scenario(Episodes(situation, Random(1), 30, {}).draw("points-majority", Aim("kill", ".", (), 0)))
+    _, held, _, killed, _ = [step.roles for step in steps if isinstance(step, Start)]
+    assert nodes - len(held) == nodes - len(killed) == nodes // 2 + 1
+    assert not {*held} & {*killed}
+
+
+def test_a_scenario_can_wait_for_a_leader_and_has_several_rounds():
+    steps = ["start pause on leader", "wait up to 10s for a new leader", "start kill on source", "next round"]
+    run = simulate(seed=1, scenario=[*steps, "start restart on all", "wait up to 10s for an update"], time_limit=0.1)
+    run.assert_valid()
+    pause, kill, _ = run.results.faults
+    assert [played.problem for played in run.results.rounds] == [None, None]
+    assert (pause.nodes != kill.nodes, set(kill.nodes) <= set(kill.effect.leaders[0])) == (True, True)
+
+
+@pytest.mark.parametrize("wait", ["a new leader", "an update"])
+def test_a_wait_for_the_cluster_is_bounded(wait):
+    run = simulate(seed=1, nodes=3, scenario=["start kill on leader, follower1", f"wait up to 2s for {wait}"])
+    assert (run.verdict, all(played.problem for played in run.results.rounds)) == ("unknown", True)
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["wait up to 1s for a new leader"],
+        ["next round", "wait 1s"],
+        ["wait 1s", "next round"],
+        ["start kill", "next round", "stop kill"],
+        ["wait up to 1s for any to reach /(/"],
+        ["wait up to 1s for any to reach /a/ while starting", "wait up to 1s for an update"],
+        ["wait up to 1s for any to reach /a/ while starting", "next round", "wait 1s"],
+        ["start kill:at=rename"],
+    ],
+)
+def test_a_bad_step_is_named(steps):
+    with pytest.raises(UsageError, match=r"step \d"):
+        parse_scenario(steps)

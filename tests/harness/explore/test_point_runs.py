@@ -1,0 +1,148 @@
+"""Whole runs that crash an unmodified program at its points, and what can be done with their failures."""
+
+import json
+import os
+import subprocess
+import sys
+import tomllib
+
+import pytest
+
+from support import crashing_store
+from support.layers import require_layers
+from support.local_commands import run_command
+
+ADAPTER = crashing_store.__file__
+UNLINKED = "after unlink log.# (sync)"
+
+
+@pytest.fixture
+def splitbrain(tmp_path):
+    require_layers("disk")
+
+    def call(*arguments):
+        done = run_command(tmp_path, *arguments, "--system", ADAPTER, "--json")
+        assert done.stdout, done.stderr
+        return json.loads(done.stdout)
+
+    return call
+
+
+@pytest.fixture
+def run(splitbrain, tmp_path):
+    def run_once(bug, faults, seconds=1, seed=1):
+        if isinstance(faults, list):
+            (tmp_path / "steps.toml").write_text(f"steps = {json.dumps(faults)}")
+        how = ("--scenario", "steps.toml") if isinstance(faults, list) else ("--nemesis", faults)
+        options = f"--env local --nodes 1 --tuning bug={bug} --time-limit {seconds} --seed {seed} --recovery-timeout 10"
+        return splitbrain("run", *how, *options.split())
+
+    return run_once
+
+
+def list_hits(results):
+    return [row["point"] for row in results["points"] if row["hit"]]
+
+
+def test_a_scenario_crashes_a_node_at_a_point_and_the_failure_names_it(run):
+    results = run("unlink", ["wait 500ms", "wait up to 20s for any to reach /unlink log/", "start kill on source"], 60)
+    assert (results["verdict"], UNLINKED in results["reason"]) == ("invalid", True)
+    fault = results["faults"][-1]
+    assert (fault["point"]["name"], fault["point"]["path"][:4], "killed" in fault["evidence"]) == (
+        UNLINKED,
+        "log.",
+        True,
+    )
+    assert not any("setup" in row["point"] for row in results["points"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bug", "fault", "verdict"),
+    [
+        ("unlink", "kill:at=/unlink.log/", "invalid"),
+        ("rename", "disk:lose:at=/after.syncdir.*rename.snapshot/", "invalid"),
+        ("rename", "kill:at=/after.syncdir.*rename.snapshot/", "valid"),
+        ("none", "disk:torn:at=sync", "valid"),
+        ("none", "pause:at=write", "valid"),
+        ("none", "kill:at=nothing", "unknown"),
+    ],
+)
+def test_a_trigger_injects_its_fault_at_the_point(run, bug, fault, verdict):
+    results = run(bug, fault, 4)
+    assert results["verdict"] == verdict, results["reason"]
+    assert all("point" in row and row["evidence"] for row in results["faults"])
+    assert bool(list_hits(results)) == (verdict != "unknown")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bug", "profile"),
+    [
+        ("rename", "service"),
+        ("unlink", "service"),
+        ("epoch", "service"),
+        ("recovery", "recovery"),
+        ("identity", "first-start"),
+    ],
+)
+def test_exploration_finds_each_bug(run, bug, profile):
+    results = run(bug, f"explore:points-{profile}", 120)
+    assert results["verdict"] == "invalid", results["reason"]
+    assert results["faults"][-1]["point"]["name"] in results["reason"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(1, 7))
+def test_the_correct_store_is_valid_in_every_profile(run, seed):
+    results = run("none", "explore", 6, seed)
+    assert results["verdict"] == "valid", results["reason"]
+
+
+@pytest.mark.slow
+def test_later_runs_pass_a_known_failure_but_its_seed_aims_at_it_again(run):
+    first, other, again = (run("recovery", "explore:points-recovery", *case) for case in ((60, 1), (3, 2), (60, 1)))
+    point = first["faults"][-1]["point"]["name"]
+    assert (first["verdict"], point in list_hits(other), again["verdict"]) == ("invalid", False, "invalid")
+    assert list_hits(again)[0] == point
+
+
+@pytest.mark.slow
+def test_a_system_that_cannot_start_is_not_blamed_on_a_crash(run):
+    results = run("broken", "explore:points-first-start")
+    assert (results["verdict"], results["faults"]) == ("unknown", [])
+
+
+@pytest.mark.slow
+def test_a_system_without_points_gets_random_faults_instead(run):
+    results = run("memory", "explore:points-first-start", 3)
+    assert "profile points-first-start" in results["skipped"]
+    assert (results.get("points", []), bool(results["faults"])) == ([], True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("bug", "profile"), [("epoch", "service"), ("identity", "first-start")])
+def test_a_failure_replays_shrinks_to_one_episode_and_fails_as_a_test(run, splitbrain, tmp_path, bug, profile):
+    found = run(bug, f"explore:points-{profile}", 60)
+    point = found["faults"][-1]["point"]["name"]
+    replayed = splitbrain("replay", found["run"])
+    assert replayed["verdict"] == "invalid"
+    results = json.loads((tmp_path / replayed["runs"][0]["run"] / "results.json").read_text())
+    assert point in list_hits(results)
+
+    splitbrain("shrink", found["run"], "--directory", "shrunk", "--wall", 60)
+    steps = tomllib.loads((tmp_path / "shrunk" / "scenario.toml").read_text())["steps"]
+    assert (sum(" to reach " in step for step in steps), "next round" in steps) == (1, False)
+
+    done = run_command(tmp_path, "export", "shrunk", "--live", "--pytest", "test_bug.py", "--system", ADAPTER)
+    assert done.returncode == 0, done.stderr
+    variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST")}
+    tested = subprocess.run(
+        [sys.executable, "-m", "pytest", "test_bug.py"],
+        cwd=tmp_path,
+        env=variables,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (tested.returncode, point in tested.stdout) == (1, True), tested.stdout

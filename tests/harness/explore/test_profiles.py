@@ -1,0 +1,160 @@
+"""What `--nemesis explore` draws for a seed, and whole runs of it in the simulator."""
+
+import shlex
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from splitbrain import simulate
+from splitbrain.harness.definition import define
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.explore.profiles import POINT_PROFILES, PROFILES
+from splitbrain.harness.options import Options
+from splitbrain.harness.stored_runs.jobs import parse_run_command
+from splitbrain.harness.test import Test
+from splitbrain.harness.validation import validate_test
+
+
+def explore(seed=1, nemesis="explore", given=(), **options):
+    return define(
+        Options(**{"system": "etcd", "env": "local", "nodes": 3, **options}, nemesis=nemesis), seed, given=given
+    )
+
+
+def list_profiles(first=1, **options):
+    return {explore(seed, **options).profile for seed in range(first, first + len(PROFILES))}
+
+
+@given(st.integers(-(2**40), 2**40))
+def test_consecutive_seeds_cover_all_profiles(first):
+    assert list_profiles(first) == set(PROFILES)
+
+
+@pytest.mark.parametrize(
+    ("options", "missing"),
+    [
+        ({"nodes": 1}, {"elections", "nested", "points-rejoin", "points-majority"}),
+        ({"system": "postgresql"}, {"elections", "points-majority"}),
+        ({"system": "nats"}, {"power"}),
+        ({"system": "redis", "tuning": "failover=sentinel"}, set()),
+        ({"system": "raft", "env": "sim"}, set(POINT_PROFILES)),
+        ({"nemesis": "explore,-kill"}, {"power", "nested", *POINT_PROFILES}),
+        ({"nemesis": "explore,-partition,-pause"}, {"nested", "points-majority"}),
+    ],
+)
+def test_what_is_not_possible_is_skipped_and_listed(options, missing):
+    assert list_profiles(**options) == PROFILES.keys() - missing
+    listed = {name for key in explore(**options).list_unexplored() for name in key.split(" ", 1)[-1].split(", ")}
+    assert all(name in listed or "points" in listed for name in missing)
+
+
+def test_profiles_can_be_chosen_and_excluded():
+    assert list_profiles(nemesis="explore:points:power,-points-rejoin") == {"power", *POINT_PROFILES} - {
+        "points-rejoin"
+    }
+
+
+@pytest.mark.parametrize("fault", ["clock", "disk", "pause", "kill"])
+def test_an_excluded_fault_is_in_no_profile(fault):
+    tests = [explore(seed, f"explore,-{fault}") for seed in range(10)]
+    assert not any(spec.name == fault for test in tests for spec in test.nemesis)
+    assert not any(fault in test.select_layers(test.new_system()) for test in tests)
+
+
+def test_a_fault_that_the_user_names_overrides_the_adapter():
+    assert "power" in list_profiles(system="nats", nemesis="explore,disk:lose")
+
+
+def test_the_mix_has_clock_faults_but_all_still_has_none():
+    mix, every = explore(nemesis="explore:mix"), explore(nemesis="all")
+    assert (mix.select_layers(mix.new_system()), every.select_layers(every.new_system())) == ({"clock"}, set())
+
+
+def test_load_has_no_faults_and_never_stress_settings():
+    for test in (explore(seed, "explore:load") for seed in range(20)):
+        assert (test.nemesis, test.tuning, test.concurrency) == ((), None, 20)
+        assert test.rate * test.time_limit_s > 10 * test.max_operations
+
+
+def test_stress_settings_and_the_defaults_are_both_drawn_and_the_user_wins():
+    settings = [explore(seed, "explore:power").settings() for seed in range(30)]
+    assert {bool(drawn) for drawn in settings} == {True, False}
+    tests = [explore(seed, "explore:power", tuning="snapshots=rare") for seed in range(10)]
+    assert {test.settings()["snapshots"] for test in tests} == {"rare"}
+
+
+def test_options_of_the_user_win_even_at_their_default():
+    load = explore(nemesis="explore:load", given=("rate", "concurrency"))
+    assert (load.rate, load.concurrency) == (200, 6)
+    assert explore(nemesis="explore:load", concurrency=4).concurrency == 4
+    assert explore(nemesis="explore:nested").operation_timeout_s > 1
+    assert explore(nemesis="explore:nested", operation_timeout=1.0).operation_timeout_s == 1
+
+
+@pytest.mark.parametrize("seed", range(1, 11))
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"rate": 50.0, "operation_timeout": 1.0},
+        {"nemesis": "explore:mix:power,kill:leader,-clock", "interval": 2.0},
+    ],
+)
+def test_the_command_and_the_stored_test_give_the_same_test(seed, options):
+    test = explore(seed, **options)
+    cell, parsed_seed = parse_run_command(test.command())
+    stated = [word[2:] for word in shlex.split(test.command()) if word.startswith("--")]
+    assert define(Options(**cell.to_options(True)), parsed_seed, given=stated) == test
+    assert validate_test(msgspec.json.decode(msgspec.json.encode(test), type=Test)) == test
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "named"),
+    [
+        ("explore:powr", "powr"),
+        ("explore,-clok", "clok"),
+        ("explore,-disk:torn", "disk:torn"),
+        ("explore,all", "all"),
+        ("all,-clock", "-clock"),
+        ("explore,kill,-kill", "kill"),
+        ("explore:power,-disk", "power"),
+        ("kill:at=a,pause:at=b", "at="),
+        ("kill:at=a:on=b", "at="),
+        ("kill:at=/(/", "at="),
+        ("kill:leader:lasting:at=a", "at="),
+    ],
+)
+def test_bad_input_is_named(nemesis, named):
+    with pytest.raises(UsageError, match=named):
+        explore(nemesis=nemesis)
+
+
+def test_the_simulator_refuses_crash_points():
+    with pytest.raises(UsageError, match="--env"):
+        simulate(seed=1, nemesis="kill:at=rename")
+
+
+@pytest.mark.parametrize("profile", ["elections", "power", "nested", "mix"])
+def test_a_correct_raft_is_valid_and_the_seed_repeats_the_run(profile):
+    run, again = (simulate(seed=3, nemesis=f"explore:{profile}", time_limit=5, rate=30, nodes=3) for _ in range(2))
+    run.assert_valid()
+    assert (run.results.profile, run.results.digest) == (profile, again.results.digest)
+
+
+def test_elections_change_the_leader_several_times_in_a_round():
+    run = simulate(seed=1, nemesis="explore:elections", time_limit=1, rate=30, nodes=3)
+    assert (len(run.results.rounds), run.results.failovers >= 3) == (1, True)
+
+
+def test_elections_find_a_leader_that_reads_while_it_is_cut_off():
+    assert simulate(seed=1, nemesis="explore:elections", mutant="Q1", nodes=3).verdict == "invalid"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workload", ["cas-register", "queue", "set"])
+def test_the_load_of_every_workload_can_be_checked(workload):
+    run = simulate(seed=1, nemesis="explore:load", workload=workload, time_limit=30)
+    run.assert_valid()
+    assert run.results.operations["total"] >= run.test.max_operations

@@ -1,0 +1,98 @@
+"""The order in which points are tried, on a model of a program that passes its points one after the other."""
+
+import re
+from random import Random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from splitbrain.harness.environments.points import format_exact_pattern
+from splitbrain.harness.explore.memory import DIRECTORY, Memory
+from splitbrain.harness.explore.sweep import CRASHES, Failure, Sweep
+
+POINTS = [
+    *("after write log (sync)", "before sync log (write)", "after sync log (write)", "after create a.tmp"),
+    *("after rename a.tmp -> a (sync)", "before syncdir . (rename a)", "after syncdir . (rename a)", "after unlink b"),
+]
+
+
+def play(sweep, episodes, points=POINTS, crashes=CRASHES, fails=lambda point, crash: False, seed=0):
+    """Return the point and the crash of each episode that reached one."""
+    hits, random = [], Random(seed)
+    for _ in range(episodes):
+        aim = sweep.choose("p", "p", crashes, random)
+        reached = [point for point in points if point not in aim.skipped and re.search(aim.pattern, point)]
+        if not reached:
+            sweep.note_miss("p", points)
+            continue
+        point = reached[0]
+        sweep.note_hit("p", "p", point, aim.crash, points[: points.index(point) + 1])
+        sweep.note_outcome(Failure("p", point, aim.crash, seed, aim.draw), fails(point, aim.crash))
+        hits.append((point, aim.crash))
+    return hits
+
+
+@given(st.permutations(POINTS), st.sampled_from([CRASHES, CRASHES[:1]]), st.integers(0, 100))
+def test_every_point_is_tried_once_before_any_is_tried_again(points, crashes, seed):
+    hits = play(Sweep(), len(points) + 1, points, crashes, seed=seed)
+    assert sorted(point for point, _ in hits) == sorted(points)
+    assert {crash for _, crash in hits} <= set(crashes)
+
+
+def test_renames_and_deletions_come_first_and_are_not_undone():
+    assert play(Sweep(), 2) == [("after rename a.tmp -> a (sync)", "kill"), ("after unlink b", "kill")]
+
+
+def test_every_point_is_tried_with_every_crash_in_the_end():
+    assert set(play(Sweep(), 80)) == {(point, crash) for point in POINTS for crash in CRASHES}
+
+
+def test_a_point_that_is_no_longer_reached_costs_one_episode():
+    play(sweep := Sweep(), 3)
+    assert len(play(sweep, 20, POINTS[:2])) == 19
+
+
+def test_a_known_failure_is_rare_but_not_forgotten():
+    def count(episodes):
+        hits = play(Sweep(), episodes, fails=lambda point, crash: "rename a.tmp" in point)
+        return sum("rename a.tmp" in point for point, _ in hits)
+
+    assert (count(80), count(400) > 1) == (1, True)
+
+
+def test_a_crash_that_fails_everywhere_does_not_hide_the_others():
+    hits = play(Sweep(), 60, fails=lambda point, crash: crash != "kill")
+    assert {point for point, crash in hits if crash == "kill"} == set(POINTS)
+    assert sum(crash != "kill" for _, crash in hits) <= 2 * len(POINTS)
+
+
+@given(st.text(st.characters(min_codepoint=32, max_codepoint=126), min_size=1))
+def test_an_exact_pattern_matches_only_its_point(name):
+    pattern = format_exact_pattern(name)
+    assert (bool(re.search(pattern, name)), re.search(pattern, f"{name}x")) == (True, None)
+
+
+def test_runs_continue_the_sweep_of_the_same_subject(tmp_path):
+    def try_one(subject):
+        with Memory(tmp_path, subject, pytest.fail).open() as sweep:
+            return play(sweep, 1)
+
+    assert try_one("a") == try_one("b") != try_one("a")
+
+
+@pytest.mark.parametrize("damage", ["text", "link"])
+def test_a_file_that_cannot_be_used_is_reported_once_and_left_alone(tmp_path, damage):
+    with Memory(tmp_path, "a", pytest.fail).open():
+        pass
+    (path,) = (tmp_path / DIRECTORY).iterdir()
+    path.write_text("{")
+    if damage == "link":
+        (tmp_path / DIRECTORY).rename(tmp_path / "elsewhere")
+        (tmp_path / DIRECTORY).symlink_to("elsewhere")
+    notices, hits = [], []
+    memory = Memory(tmp_path, "a", notices.append)
+    for _ in range(2):
+        with memory.open() as sweep:
+            hits += play(sweep, 1)
+    assert (len(notices), len(set(hits)), path.read_text()) == (1, 2, "{")

@@ -1,0 +1,177 @@
+"""A store of registers with a log, snapshots and epochs, and its adapter. Each `bug` needs a crash at one point.
+
+    rename    a snapshot gets its final name before its content is synced
+    unlink    the log is deleted before the snapshot that replaces it is durable
+    epoch     the file `epoch` names the new log before that log is written
+    recovery  recovery rewrites the log in place
+    identity  the first start creates the file `identity` before it writes it, and no later start accepts an empty one
+
+With `broken`, the store never starts. With `memory`, it writes no file.
+"""
+
+import json
+import os
+import socket
+import sys
+import threading
+from pathlib import Path
+from socketserver import StreamRequestHandler, ThreadingTCPServer
+from typing import ClassVar
+
+BUGS = ("rename", "unlink", "epoch", "recovery", "identity")
+
+
+class Store:
+    def __init__(self, directory, bug, entries):
+        self.directory, self.bug, self.entries = Path(directory), bug, entries
+        self.lock, self.index, self.registers, self.records = threading.Lock(), 0, {}, []
+        if bug == "broken":
+            sys.exit("cannot start")
+        if bug != "memory":
+            self.identify()
+            self.recover()
+
+    def identify(self):
+        path = self.directory / "identity"
+        if not path.exists():
+            (self.write_synced if self.bug == "identity" else self.replace)(path, b"1")
+        elif not path.read_bytes():
+            sys.exit("the identity is empty")
+
+    def recover(self):
+        if snapshots := self.list_snapshots():
+            self.index, self.registers = json.loads(snapshots[-1].read_bytes())
+        epoch_file = self.directory / "epoch"
+        self.epoch = int(epoch_file.read_bytes()) if epoch_file.exists() else 0
+        text = self.log_path.read_bytes() if self.log_path.exists() else b""
+        for line in text.splitlines(keepends=True):
+            if line.endswith(b"\n") and (record := json.loads(line))[0] > self.index:
+                self.index, key, self.registers[key] = record
+                self.records.append(line)
+        (self.write_synced if self.bug == "recovery" else self.replace)(self.log_path, b"".join(self.records))
+        self.sync_directory()
+        self.log = self.log_path.open("ab", buffering=0)
+
+    @property
+    def log_path(self):
+        return self.directory / f"log.{self.epoch}"
+
+    def list_snapshots(self):
+        return sorted(self.directory.glob("snapshot.[0-9]*"))
+
+    def execute(self, key, *new):
+        key = str(key)
+        with self.lock:
+            register = self.registers.get(key, [None, 0])
+            if new:
+                self.index += 1
+                self.registers[key] = register = [new[0], register[1] + 1]
+                if self.bug != "memory":
+                    self.append(key, register)
+            return register
+
+    def append(self, key, register):
+        self.records.append(json.dumps([self.index, key, register]).encode() + b"\n")
+        self.log.write(self.records[-1])
+        os.fsync(self.log.fileno())
+        if self.index % self.entries == 0:
+            self.log.close()
+            self.take_snapshot() if self.index % (3 * self.entries) else self.change_epoch()
+            self.log = self.log_path.open("ab", buffering=0)
+            self.sync_directory()
+
+    def take_snapshot(self):
+        path, content = self.directory / f"snapshot.{self.index:09}", json.dumps([self.index, self.registers]).encode()
+        if self.bug == "unlink":
+            self.log_path.unlink()
+        if self.bug == "rename":
+            with path.with_suffix(".tmp").open("wb", buffering=0) as file:
+                file.write(content)
+                path.with_suffix(".tmp").rename(path)
+                self.sync_directory()
+                os.fsync(file.fileno())
+        else:
+            self.replace(path, content)
+        self.log_path.unlink(missing_ok=True)
+        self.records = []
+        for old in self.list_snapshots()[:-1]:
+            old.unlink()
+
+    def change_epoch(self):
+        old = self.log_path
+        self.epoch += 1
+        files = [(self.log_path, b"".join(self.records)), (self.directory / "epoch", b"%d" % self.epoch)]
+        for path, content in reversed(files) if self.bug == "epoch" else files:
+            self.replace(path, content)
+        old.unlink()
+
+    def replace(self, path, content):
+        self.write_synced(path.with_suffix(".tmp"), content)
+        path.with_suffix(".tmp").replace(path)
+        self.sync_directory()
+
+    def write_synced(self, path, content):
+        with path.open("wb", buffering=0) as file:
+            file.write(content)
+            os.fsync(file.fileno())
+
+    def sync_directory(self):
+        descriptor = os.open(self.directory, os.O_RDONLY)
+        os.fsync(descriptor)
+        os.close(descriptor)
+
+
+def serve(port, directory, bug, entries):
+    store = Store(directory, bug, int(entries))
+
+    class Handler(StreamRequestHandler):
+        def handle(self):
+            for line in self.rfile:
+                self.wfile.write(json.dumps(store.execute(*json.loads(line))).encode() + b"\n")
+
+    ThreadingTCPServer.allow_reuse_address = ThreadingTCPServer.daemon_threads = True
+    ThreadingTCPServer(("", int(port)), Handler).serve_forever()
+
+
+if __name__ == "__main__":
+    serve(*sys.argv[1:])
+
+from splitbrain import System, Versioned  # noqa: E402 - the nodes do not need it
+
+
+class CrashingStore(System):
+    versions = "counted"
+    settings: ClassVar = {"bug": ["none", *BUGS, "broken", "memory"], "entries": ["20", "10"]}
+    stress_settings: ClassVar = {"entries": ["10"]}
+
+    def files(self, node, nodes):
+        return {"server.py": Path(__file__).read_text()}
+
+    def setup_commands(self, node, nodes):
+        return [["sh", "-c", f"cd {node.data} && echo 1 > setup.tmp && mv setup.tmp setup"]]
+
+    def command(self, node, nodes):
+        return [node.python, "-S", "server.py", str(node.port), node.data, self.tuning["bug"], self.tuning["entries"]]
+
+    def client(self, node, nodes):
+        return Client(node)
+
+
+class Client:
+    def __init__(self, node):
+        with socket.create_connection((node.address, node.port), timeout=5) as connection:
+            self.stream = connection.makefile("rwb")
+
+    def read(self, key):
+        return self.ask(key)
+
+    def write(self, key, value):
+        return self.ask(key, value)
+
+    def close(self):
+        self.stream.close()
+
+    def ask(self, *request):
+        self.stream.write(json.dumps(request).encode() + b"\n")
+        self.stream.flush()
+        return Versioned(*json.loads(self.stream.readline()))
