@@ -89,7 +89,7 @@ class ScenarioPlayer:
         self._points = PointWatcher(self._environment, random)
         self._roles: dict[str, tuple[Node, ...]] = {}
         self._active: list[str] = []
-        self._played = Played()
+        self._played, self._begun = Played(), Begun()
 
     async def play(self, script: Script, roles: Mapping[str, tuple[Node, ...]]) -> Played:
         """Execute the steps, and then stop the faults that are still active. Lasting faults are left to the runner.
@@ -204,12 +204,15 @@ class ScenarioPlayer:
         return all(node in statuses and (statuses[node].leader or not has_leader) for node in nodes)
 
     async def _wait_for_leader(self, seconds: float) -> None:
-        """Wait until a node leads that the last fault has spared. The old leader may still claim to lead too."""
+        """Wait until a node has begun to lead that the last fault has spared. Earlier leaders may still claim to."""
         others = [node for node in self._environment.nodes if node not in self._roles[PREVIOUS]]
-        deadline_ns = self._deadline_ns(seconds)
+        deadline_ns, earlier, term = self._deadline_ns(seconds), set(self._begun.leaders), self._begun.term
         while not self._is_cancelled():
             statuses = await self._cluster.statuses(others)
-            if leaders := [(status.term, node) for node, status in statuses.items() if status.leads]:
+            earlier -= {node for node, status in statuses.items() if not status.leads or status.term > term}
+            if leaders := [
+                (status.term, node) for node, status in statuses.items() if status.leads and node not in earlier
+            ]:
                 self._roles[SOURCE] = (max(leaders)[1],)
                 return
             if not await self._pause_before(deadline_ns) and not self._is_cancelled():
@@ -229,7 +232,7 @@ class ScenarioPlayer:
         self._active.append(name)
         if not isinstance(outcome, Begun):
             raise _StepFailedError(f"{name} could not be applied")
-        self._played.point = outcome.point or self._played.point
+        self._begun, self._played.point = outcome, outcome.point or self._played.point
         if trigger is not None and trigger.point is not None and self._played.point != trigger.point:
             raise _StepFailedError(f"{name} came too late: {trigger.node} was no longer held at its point")
         hit = fault.fault.decode_injection(outcome.resolved or {}).main_targets
