@@ -23,6 +23,9 @@ from splitbrain.harness.nemesis.scenario import (
 )
 
 _ELECTIONS_IN_A_ROW = 3
+_STALE_LEADER_SHARE = 0.75
+"""How often the stale node is the former leader. It has missed an election too, and may have uncommitted entries."""
+
 _SERVICE_WAIT_S = 8.0
 """How long to wait for a point during normal service."""
 
@@ -101,20 +104,20 @@ class Episodes(Struct, frozen=True):
         """Crash a node that catches up, alone or with others."""
         leader, follower, *_ = self._list_roles()
         can_lose_leader = self.situation.has_leader and self.situation.can_fail_over
-        is_leader_late = can_lose_leader and self.random.random() < 1 / 2
+        is_leader_late = can_lose_leader and self.random.random() < _STALE_LEADER_SHARE
         late = leader if is_leader_late else follower
         steps = [self._wait(0.3), f"start kill on {late}"]
         steps += [str(WaitForUpdate(self.patience_s))] if is_leader_late else []
         steps += [self._wait(0.3, 1, 3), "stop kill", self._reach_while_starting(aim, late)]
-        if can_lose_leader and not is_leader_late and self.random.random() < 1 / 2:
+        if can_lose_leader and not is_leader_late:
             return [*steps, *self._crash_and_fail_over(aim, [leader])]
         return [*steps, *self._crash(aim, self.random.choice(("source", "all")))]
 
     def _change_majority(self, aim: Aim) -> list[str]:
         """Form a majority that depends on a stale node, crash it as that node catches up, and go on with another."""
-        leader, late, *others = self._list_roles()
-        count = len(self.situation.nodes)
-        partners, absent = [leader, *others[: count // 2 - 1]], others[count // 2 - 1 :]
+        roles = self._list_roles()
+        late = roles.pop(0 if self.random.random() < _STALE_LEADER_SHARE else 1)
+        partners, absent = roles[: (len(roles) + 1) // 2], roles[(len(roles) + 1) // 2 :]
         hold = self.random.choice(self.situation.select(*HOLDING_FAULTS))
         return [
             *(self._wait(0.3), f"start kill on {late}", str(WaitForUpdate(self.patience_s)), self._wait(0.3, 1, 2)),
