@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from splitbrain.harness.checks.exercised import PointRow, list_warnings, rank_points
+from splitbrain.harness.checks.exercised import PointRow, list_warnings, rank_points, sum_point_rows
 from splitbrain.harness.explore.profiles import ELECTIONS
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.untrusted import MAX_INTEGER, Count
@@ -52,10 +52,5 @@ def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
 def sum_points(rows: Iterable[Row]) -> list[PointRow] | None:
     """Return the distinct crash points of these runs with their totals; None if no run had the disk layer."""
     tables = [row.points for row in rows if row.points is not None]
-    seen, hit = Counter[str](), Counter[str]()
-    for table in tables:
-        for point, counts in table.items():
-            seen[point] += counts[0]
-            hit[point] += counts[1]
-    points = (PointRow(point, min(seen[point], MAX_INTEGER), min(hit[point], MAX_INTEGER)) for point in seen)
+    points = sum_point_rows(PointRow(point, *counts) for table in tables for point, counts in table.items())
     return rank_points(points)[:_MAX_POINTS] if tables else None

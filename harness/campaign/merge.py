@@ -19,6 +19,7 @@ from splitbrain.harness.campaign.audit import Audit, audit_campaign, list_absent
 from splitbrain.harness.campaign.directory import CAMPAIGN_FILE, CampaignDirectory, Definition, require_writable
 from splitbrain.harness.campaign.summary import Summary, summarise
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.explore.memory import merge_sweeps, read_sweeps
 from splitbrain.harness.store import save, stamp, sync
 from splitbrain.harness.stored_runs.row import OUTCOMES_BY_SEVERITY, Row
 from splitbrain.harness.stored_runs.verification import RunRecord
@@ -71,6 +72,8 @@ def merge_shards(shards: Sequence[CampaignDirectory], store: Path, now: float) -
         advice = "the shards are intact, so merge them again once that is fixed"
         raise EnvironmentFailure(f"nothing was merged into {store}: {error}; {advice}") from error
     sync(merged.store)
+    for shard in shards:
+        merge_sweeps(merged.store, read_sweeps(shard.store))
     return merged, summary
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from splitbrain.harness.untrusted import Count
+from splitbrain.harness.untrusted import MAX_INTEGER, Count
 
 
 class PointRow(msgspec.Struct, frozen=True):
@@ -36,6 +37,15 @@ def list_warnings(lacks_failover: bool, has_explored: bool, points: Sequence[Poi
 def is_rename_or_deletion(point: str) -> bool:
     """Return whether the point, such as `after rename wal.tmp -> wal (sync)`, renames or deletes a file."""
     return point.split(" ")[1:2] in (["rename"], ["unlink"])
+
+
+def sum_point_rows(rows: Iterable[PointRow]) -> list[PointRow]:
+    """Return one row for each point, with the totals of its rows."""
+    seen, hit = Counter[str](), Counter[str]()
+    for row in rows:
+        seen[row.point] += row.seen
+        hit[row.point] += row.hit
+    return [PointRow(point, min(seen[point], MAX_INTEGER), min(hit[point], MAX_INTEGER)) for point in sorted(seen)]
 
 
 def rank_points(points: Iterable[PointRow]) -> list[PointRow]:

@@ -20,11 +20,12 @@ from splitbrain.harness.checks.coverage import (
     is_timeout_error,
 )
 from splitbrain.harness.checks.crashes import ExitRow, check_exits, exit_rows
+from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.exits import Exit, find_unexplained_exits, follows_corruption
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
-from splitbrain.harness.checks.observations import PointRow, Round, RunObservations
+from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.points import describe_missed_point, list_point_rows, name_point
 from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption

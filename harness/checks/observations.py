@@ -8,7 +8,6 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.exercised import PointRow as PointRow
 from splitbrain.harness.checks.exits import Exit, ExitPolicy
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check

@@ -8,7 +8,8 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.observations import PointRow, Round
+from splitbrain.harness.checks.exercised import PointRow
+from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.checks.outcome import AnyViolation, Check, DescribedViolation, LivenessViolation
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import AT
@@ -20,15 +21,6 @@ def list_point_rows(seen: Mapping[str, int], faults: Sequence[FaultRow]) -> list
     """Return a row for each point. Several faults during one hold are one hit."""
     hits = Counter(point.name for point in {row.point for row in faults if row.point})
     return [PointRow(name, max(seen.get(name, 0), hits[name]), hits[name]) for name in sorted({*seen, *hits})]
-
-
-def merge_point_rows(*tables: Sequence[PointRow]) -> list[PointRow]:
-    """Return the sums of the rows of each point."""
-    seen, hits = Counter[str](), Counter[str]()
-    for row in (row for table in tables for row in table):
-        seen[row.point] += row.seen
-        hits[row.point] += row.hit
-    return [PointRow(name, seen[name], hits[name]) for name in sorted(seen)]
 
 
 def describe_missed_point(test: Test, faults: Sequence[FaultRow]) -> str | None:

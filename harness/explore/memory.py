@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from splitbrain.harness import untrusted
@@ -17,11 +18,32 @@ from splitbrain.harness.untrusted import BadRecord
 DIRECTORY = ".points"
 
 
-class Memory:
-    """The file of one `subject`, which describes all that decides which points there are and what they do."""
+def name_subject(*subject: object) -> str:
+    """Return the name of the sweep of a subject: all that decides which points there are, and what they do."""
+    return hashlib.sha256(repr(subject).encode()).hexdigest()[:16]
 
-    def __init__(self, store: Path, subject: object, say: Say) -> None:
-        self._path = store / DIRECTORY / f"{hashlib.sha256(repr(subject).encode()).hexdigest()[:16]}.json"
+
+def read_sweeps(store: Path) -> dict[str, Sweep]:
+    """Return the store's sweeps that can be read, by name."""
+    sweeps = {}
+    for path in (store / DIRECTORY).glob("*.json"):
+        with suppress(BadRecord):
+            sweeps[path.stem] = untrusted.load(untrusted.require_inside(store, path), Sweep)
+    return sweeps
+
+
+def merge_sweeps(store: Path, sweeps: Mapping[str, Sweep]) -> None:
+    """Add the sweeps of another store, such as that of a worker or a shard."""
+    for name in filter(re.compile("[0-9a-f]{16}").fullmatch, sweeps):
+        with Memory(store, name, lambda notice: None).open() as sweep:
+            sweep.merge(sweeps[name])
+
+
+class Memory:
+    """The file of one sweep."""
+
+    def __init__(self, store: Path, name: str, say: Say) -> None:
+        self._path = store / DIRECTORY / f"{name}.json"
         self._say = say
         self._sweep = Sweep()
         self._is_usable = True

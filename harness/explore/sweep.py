@@ -10,13 +10,14 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from random import Random
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from splitbrain.harness.environments.points import format_exact_pattern
 from splitbrain.harness.untrusted import Count, Integer
 
+PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
 Crash = Literal["kill", "lose", "torn"]
 KILL: Final = "kill"
 CRASHES: Final[tuple[Crash, ...]] = (KILL, "lose", "torn")
@@ -50,7 +51,7 @@ class Failure(Struct, frozen=True):
     """A crash after which the run with that seed failed."""
 
     profile: str
-    point: str
+    point: PointName
     crash: Crash
     seed: Integer
     draw: Integer
@@ -68,8 +69,8 @@ class Sweep(Struct):
     """
 
     format: Literal[1] = 1
-    hits: dict[str, dict[str, dict[Crash, Count]]] = {}
-    reachable: dict[str, list[str]] = {}
+    hits: dict[str, dict[PointName, dict[Crash, Count]]] = {}
+    reachable: dict[str, list[PointName]] = {}
     failures: list[Failure] = []
 
     def choose(self, profile: str, activity: str, crashes: Sequence[Crash], random: Random) -> Aim:
@@ -116,3 +117,13 @@ class Sweep(Struct):
         same = crash.profile, crash.point, crash.crash
         others = [other for other in self.failures if (other.profile, other.point, other.crash) != same]
         self.failures = [*others, crash] if has_failed else others
+
+    def merge(self, other: Sweep) -> None:
+        """Add what a copy of this sweep has learned elsewhere. Both have the hits from before the copy."""
+        for profile, points in other.hits.items():
+            for point, counts in points.items():
+                own = self.hits.setdefault(profile, {}).setdefault(point, {})
+                own |= {crash: max(count, own.get(crash, 0)) for crash, count in counts.items()}
+        self.reachable |= other.reachable
+        for failure in other.failures:
+            self.note_outcome(failure, has_failed=True)

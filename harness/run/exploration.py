@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import Episodes
-from splitbrain.harness.explore.memory import Memory
+from splitbrain.harness.explore.memory import Memory, name_subject
 from splitbrain.harness.explore.sweep import CRASHES, KILL, Aim, Failure
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
@@ -24,8 +24,6 @@ from splitbrain.harness.run.scenario import ScenarioSession
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.cluster import Cluster
 
-_NO_POINTS = "the nodes changed no file under node.data at that time"
-
 
 class ExplorationSession(ScenarioSession):
     """If the profile turns out to be impossible, the session injects the same faults at random instead."""
@@ -36,7 +34,8 @@ class ExplorationSession(ScenarioSession):
     """For a first start: whether earlier clusters have reached no point, and no more will follow."""
 
     _aim: Aim | None = None
-    _has_hit = False
+    _lacks_points: bool | None = None
+    """Whether all episodes so far have passed without reaching a point. None until one has aimed at any."""
     _possible: Sequence[str] | None = None
 
     async def _test_cluster(
@@ -47,16 +46,13 @@ class ExplorationSession(ScenarioSession):
         if obstacle is None:
             await super()._test_cluster(cluster, driver, injector, faults)
             is_final = self.is_last_try or not self.test.crashes_first_start
-            if self._aim is None or self._has_hit or not is_final or not self._can_go_on():
+            if not (self._lacks_points and is_final and self._workload.is_repeatable):
                 return
+            obstacle = f"no episode reached a point; in the last, {self.observations.rounds[-1].problem}"
             self._begin_next_round()
-        skipped = {f"profile {self._profile}": obstacle or _NO_POINTS}
-        self.observations.skipped = {**self.observations.skipped, **skipped}
+        self.observations.skipped = {**self.observations.skipped, f"profile {self._profile}": obstacle}
         # A system need not survive the other kinds of disk faults.
         await Session._test_cluster(self, cluster, driver, injector, [f for f in faults if f.fault is not DiskFault])
-
-    def _can_go_on(self) -> bool:
-        return self._workload.is_repeatable and self._has_recovered and not self._has_ended_early()
 
     def _choose_script(self) -> Script:
         patience_s = self.test.recovery_limit_s / 2
@@ -79,9 +75,9 @@ class ExplorationSession(ScenarioSession):
     def _note_outcome(self, played: Played, has_failed: bool) -> None:
         if (aim := self._aim) is None:
             return
+        self._lacks_points = self._lacks_points is not False and played.point is None and not has_failed
         with self._memory.open() as sweep:
             if played.point is not None:
-                self._has_hit = True
                 sweep.note_hit(self._profile, self._activity, played.point.name, aim.crash, played.passed)
                 crash = Failure(self._profile, played.point.name, aim.crash, self.test.seed, aim.draw)
                 sweep.note_outcome(crash, has_failed)
@@ -136,5 +132,5 @@ class ExplorationSession(ScenarioSession):
     @cached_property
     def _memory(self) -> Memory:
         test = self.test.as_requested
-        subject = self.system.name, len(test.nodes), test.workload, test.mutant, test.tuning
-        return Memory(self.directory.store, subject, self.environment.say)
+        name = name_subject(self.system.name, len(test.nodes), test.workload, test.mutant, test.tuning)
+        return Memory(self.directory.store, name, self.environment.say)

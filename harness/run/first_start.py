@@ -14,9 +14,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.exercised import PointRow, sum_point_rows
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.checks.observations import PointRow
-from splitbrain.harness.checks.points import merge_point_rows
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.exploration import ExplorationSession
@@ -45,7 +44,7 @@ def run_first_starts(
         if isinstance(session, ExplorationSession):
             session.may_retry, session.is_last_try = number == 1, misses + 1 == MAX_INCOMPLETE_ROUNDS
         results, events = execute_and_check(session)
-        points = merge_point_rows(points, results.points or ())
+        points = sum_point_rows([*points, *(results.points or ())])
         if control is None:
             control, deadline_ns = session, now_ns() + int(test.time_limit_s * 1e9)
         misses = 0 if results.faults or not number else misses + 1

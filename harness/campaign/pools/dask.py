@@ -26,6 +26,9 @@ from splitbrain.harness.campaign.prune.retention import RESULT_FILES
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.explore.memory import merge_sweeps, read_sweeps
+from splitbrain.harness.explore.sweep import Sweep
+from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.run.violation_marker import CheckState
 from splitbrain.harness.store import CHECK_STATE, save
@@ -42,10 +45,11 @@ _FETCH_TIMEOUT_S = 10
 
 
 class RemoteRun(msgspec.Struct, frozen=True):
-    """The result of a task: the run's row, and its files by relative path."""
+    """The result of a task: the run's row, its files by relative path, and the sweeps over crash points."""
 
     row: Row
     files: Mapping[str, bytes]
+    sweeps: Mapping[str, Sweep] = {}
 
 
 def connect(address: str, keep_all_files: bool) -> Callable[[Iterable[Task]], Generator[Row, None, None]]:
@@ -93,9 +97,16 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
         while count_free_slots() > 0 and (task := next(source, None)) is not None:
             key = f"{task.assignment.campaign}/{task.run.name}"
             in_flight[key] = task
+            sweeps = read_sweeps(task.store) if is_exploring(task.assignment.cell.nemesis) else {}
             with _translate_scheduler_errors(client):
                 submitted[key] = client.submit(
-                    run_remotely, task.assignment, task.limits, keep_all_files, key=key, retries=0
+                    run_remotely,
+                    task.assignment,
+                    task.limits,
+                    keep_all_files,
+                    msgspec.msgpack.encode(sweeps),
+                    key=key,
+                    retries=0,
                 )
                 futures.add(submitted[key])
 
@@ -127,11 +138,12 @@ def _translate_scheduler_errors(client: Client) -> Iterator[None]:
         raise EnvironmentFailure(f"the scheduler at {client.scheduler.address} is gone") from None
 
 
-def run_remotely(assignment: Assignment, limits: RunLimits, keep_all_files: bool) -> bytes:
+def run_remotely(assignment: Assignment, limits: RunLimits, keep_all_files: bool, sweeps: bytes) -> bytes:
     """Execute a run on a worker, and return it packed. Also removes scratch directories that dead workers left."""
     remove_abandoned(_SCRATCH_PREFIX)
     scratch = ScratchDirectory(_SCRATCH_PREFIX)
     try:
+        merge_sweeps(scratch.path, msgspec.msgpack.decode(sweeps, type=dict[str, Sweep]))
         return pack_run(_run_in_store(scratch.path, assignment, limits, keep_all_files))
     finally:
         scratch.remove()
@@ -150,7 +162,9 @@ def _run_in_store(store: Path, assignment: Assignment, limits: RunLimits, keep_a
         for path in paths
         if returns_all_files or (path.parent == run and path.name in RESULT_FILES)
     }
-    return RemoteRun(row if returns_all_files else msgspec.structs.replace(row, keeps="results"), files)
+    return RemoteRun(
+        row if returns_all_files else msgspec.structs.replace(row, keeps="results"), files, read_sweeps(store)
+    )
 
 
 def pack_run(run: RemoteRun) -> bytes:
@@ -180,6 +194,7 @@ def _fetch_run(task: Task, future: Future, client: Client) -> Row:
     for name, content in remote_run.files.items():
         if name not in ("row.json", "job.json", CHECK_STATE):
             _write_returned_file(task.run, name, content)
+    merge_sweeps(task.store, remote_run.sweeps)
     row = msgspec.structs.replace(remote_run.row, run=str(task.run.relative_to(task.store)))
     save(task.run / "row.json", row)
     return row

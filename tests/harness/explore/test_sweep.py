@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.environments.points import format_exact_pattern
-from splitbrain.harness.explore.memory import DIRECTORY, Memory
+from splitbrain.harness.explore.memory import DIRECTORY, Memory, merge_sweeps, name_subject, read_sweeps
 from splitbrain.harness.explore.sweep import CRASHES, Failure, Sweep
 
 POINTS = [
@@ -79,6 +79,20 @@ def test_runs_continue_the_sweep_of_the_same_subject(tmp_path):
             return play(sweep, 1)
 
     assert try_one("a") == try_one("b") != try_one("a")
+
+
+def test_a_store_continues_from_what_its_copies_have_tried(tmp_path):
+    def try_some(store):
+        with Memory(tmp_path / store, name_subject("a"), pytest.fail).open() as sweep:
+            return play(sweep, 2, fails=lambda point, crash: "unlink" in point)
+
+    hits = try_some("home")
+    merge_sweeps(tmp_path / "worker", read_sweeps(tmp_path / "home"))
+    hits += try_some("worker")
+    merge_sweeps(tmp_path / "home", {**read_sweeps(tmp_path / "worker"), "../../escaped": Sweep()})
+    assert read_sweeps(tmp_path / "home") == read_sweeps(tmp_path / "worker")
+    hits += try_some("home")
+    assert (len(set(hits)), list(tmp_path.glob("escaped*"))) == (5, [])
 
 
 @pytest.mark.parametrize("damage", ["text", "link"])

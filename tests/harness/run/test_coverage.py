@@ -5,8 +5,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.checks.observations import PointRow, RunObservations
+from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.definition import define
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.coverage import add_coverage
