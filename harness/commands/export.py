@@ -69,8 +69,9 @@ def export_command(
     artefact, hints = read_artefact(path), []
     recorded = validate_test(artefact.definition)
     if recorded.environment == SimEnvironment.name:
-        # Only programs have `versions`. Earlier releases exported a subclass of the built-in Raft without --system.
-        system = system or (None if artefact.versions else recorded.system)
+        # Only programs have `versions`. Earlier releases exported a subclass of the built-in Raft without --system,
+        # since its code was not imported. The profile of `explore` depends on the adapter.
+        system = system or (None if artefact.versions or recorded.explore else recorded.system)
         artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
         text = render_simulated_test(_make_repeatable(artefact), pytest.parent)
     elif live:

@@ -12,9 +12,12 @@ from splitbrain.harness.definition import define
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.profiles import POINT_PROFILES, PROFILES
 from splitbrain.harness.options import Options
+from splitbrain.harness.replay.artefact import build_artefact
+from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.test import Test
 from splitbrain.harness.validation import validate_test
+from support.local_commands import run_command
 
 
 def explore(seed=1, nemesis="explore", given=(), **options):
@@ -158,3 +161,25 @@ def test_the_load_of_every_workload_can_be_checked(workload):
     run = simulate(seed=1, nemesis="explore:load", workload=workload, time_limit=30)
     run.assert_valid()
     assert run.results.operations["total"] >= run.test.max_operations
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("profile", "mutant"), [("elections", "Q1"), ("mix", "Q1")])
+def test_a_simulated_failure_replays_shrinks_and_is_exported(tmp_path, profile, mutant):
+    def splitbrain(command, code):
+        done = run_command(tmp_path, *command.split())
+        assert done.returncode == code, done.stdout + done.stderr
+
+    splitbrain(f"run --env sim --nodes 3 --nemesis explore:{profile} --mutant {mutant} --seed 1 --directory run", 1)
+    splitbrain("replay run", 1)
+    splitbrain("shrink run --budget 10 --directory shrunk", 1)
+    for name in ("run", "shrunk"):
+        splitbrain(f"export {name} --pytest test_{name}.py", 0)
+
+
+def test_an_export_does_not_import_the_adapter_that_a_record_names(tmp_path):
+    test = msgspec.structs.replace(explore(system="raft", env="sim"), system="evil.py")
+    save(tmp_path / "artefact.json", build_artefact(test, None, ()))
+    (tmp_path / "evil.py").write_text("open('imported', 'w')")
+    done = run_command(tmp_path, "export", "artefact.json", "--pytest", "test_it.py")
+    assert (done.returncode, (tmp_path / "imported").exists()) == (254, False)
