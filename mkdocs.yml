@@ -40,6 +40,7 @@ nav:
       - Start from a template or an example: examples.md
       - Simulate your Python server: simulator.md
       - Add faults, checks and roles: extending.md
+      - Look for unknown bugs: explore.md
       - Choose a workload: workloads.md
       - Inject faults: faults.md
       - Cut power and skew clocks: disks-and-clocks.md
