@@ -94,11 +94,12 @@ class Sweep(Struct):
         """Return whether the point was tried in any way, and a number that grows with each try of this crash."""
         hits = self.hits.get(profile, {}).get(point, {})
         rank = next((rank for rank, start in enumerate(_RANKS[crash]) if re.match(f"{start} ", point)), _LAST_RANK)
-        milder = CRASHES[: CRASHES.index(crash) + 1]
+        # What a torn write leaves is random, so it is worth more tries, and a second even after a failure.
+        tries, is_random = hits.get(crash, 0), crash == "torn"
+        milder = CRASHES[: CRASHES.index(crash) + (0 if is_random and tries == 1 else 1)]
         has_failed = any(failure.point == point and failure.crash in milder for failure in self.failures)
         failed_points = {failure.point for failure in self.failures if failure.crash == crash}
-        # What a torn write leaves is random, so it is worth more tries.
-        cost = rank + hits.get(crash, 0) * (1 if crash == "torn" else 2) + len(failed_points) // _FAILURES_PER_RANK
+        cost = rank + tries * (1 if is_random else 2) + len(failed_points) // _FAILURES_PER_RANK
         return bool(hits) or has_failed, cost + _FAILURE_COST * has_failed
 
     def note_hit(self, profile: str, activity: str, point: str, crash: Crash, passed: Collection[str]) -> None:

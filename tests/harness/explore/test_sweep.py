@@ -61,6 +61,11 @@ def test_a_known_failure_is_rare_but_not_forgotten():
     assert (count(80), count(400) > 1) == (1, True)
 
 
+def test_a_torn_write_that_fails_gets_one_more_try():
+    failing = ("before sync log (write)", "torn")
+    assert play(Sweep(), 60, fails=lambda *hit: hit == failing).count(failing) == 2
+
+
 def test_a_crash_that_fails_everywhere_does_not_hide_the_others():
     hits = play(Sweep(), 60, fails=lambda point, crash: crash != "kill")
     assert {point for point, crash in hits if crash == "kill"} == set(POINTS)
