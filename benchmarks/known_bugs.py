@@ -96,8 +96,9 @@ def is_block_order_loss(run: Run, violation: Violation) -> bool:
 
 def is_epoch_loss(run: Run, violation: Violation) -> bool:
     """Return whether a write was lost, and a node discarded transactions or crashed as it adopted an epoch."""
-    has_cause = run.has_logged("Truncating log") or "-> currentEpoch" in run.last_point
-    return violation["rule"] in LOSSES and has_cause
+    if "-> currentEpoch" in run.last_point:
+        return violation["rule"] in LOSSES
+    return violation["rule"] == "lost write" and run.has_logged("Truncating log")  # stale reads also go back
 
 
 def is_journal_loss(run: Run, violation: Violation) -> bool:

@@ -91,4 +91,6 @@ def test_no_class_declares_a_timeout_or_an_optional_setting_again():
         if isinstance(field, ast.AnnAssign) and field.target.id.removesuffix("_s") in DERIVED_FIELDS
     ]
     # Adapters set the attributes of `System`, and `Test` stores the operation timeout even at its default.
-    assert [(cls, name) for cls, name in declarations if cls != "System"] == [("Test", "operation_timeout_s")]
+    # `Swarm` keeps the one that a profile has replaced.
+    others = sorted((cls, name) for cls, name in declarations if cls != "System")
+    assert others == [("Swarm", "operation_timeout_s"), ("Test", "operation_timeout_s")]

@@ -141,7 +141,7 @@ def test_the_violation_is_recorded_before_the_results_are_saved(splitbrain, tmp_
     run = tmp_path / "run"
     run.mkdir()
     violation_marker.reserve(run)
-    monkeypatch.setattr(runner, "_save_results", interrupted)
+    monkeypatch.setattr(runner, "save_results", interrupted)
     assert splitbrain("run", *BROKEN, "--seed", SEEN_BROKEN, "--directory", run)[0] == 130
     assert violation_marker.read(run) is CheckState.VIOLATION
 

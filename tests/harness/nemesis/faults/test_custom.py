@@ -17,7 +17,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_nemesis
 from splitbrain.harness.nemesis.selection import select_possible_faults
 from splitbrain.harness.options import Options
-from splitbrain.harness.shrink.original import _drop_log_trigger
+from splitbrain.harness.shrink.original import _drop_triggers
 from splitbrain.harness.systems.fault_lifecycle import _convert_to_json
 from splitbrain.harness.untrusted import decode
 from splitbrain.harness.validation import validate_test
@@ -159,6 +159,7 @@ def test_a_pattern_or_a_role_is_not_mistaken_for_a_target():
     assert len(select_possible_faults(specs, set(Capability), "local", has_leader=False)[0]) == 2
 
 
-def test_a_log_trigger_becomes_a_plain_fault_for_the_simulator():
-    window = FaultWindow("partition", 1, 2, {"shape": "source", "on": "elected"})
-    assert _drop_log_trigger(window) == FaultWindow("partition", 1, 2, {"shape": "one"})
+@pytest.mark.parametrize("key", ["on", "at"])
+def test_a_trigger_becomes_a_plain_fault_for_the_simulator(key):
+    window = FaultWindow("partition", 1, 2, {"shape": "source", key: "elected"})
+    assert _drop_triggers(window, key) == FaultWindow("partition", 1, 2, {"shape": "one"})

@@ -42,6 +42,7 @@ def test_a_request_has_a_field_for_each_choice_and_parameter(fault):
     assert {field.name for field in fields(fault)} == {
         "draw",
         "nodes",
+        "at",
         *fault.choices,
         *fault.parameters,
         *fault.text_parameters,
