@@ -74,7 +74,9 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
     status = "passed" if decision.passed else f"not passed ({decision.verdict})"
     known = decision.counts["invalid"] - decision.new_failures
     known_note = f"; {known} known failures" if known else ""
-    last = f"gate {status}: {name}: {decision.statement}{known_note}"
+    unmet = [finding.check for finding in decision.findings if finding.verdict is not Verdict.VALID]
+    unmet_note = f"; not met: {', '.join(unmet)}" if unmet else ""
+    last = f"gate {status}: {name}: {decision.statement}{known_note}{unmet_note}"
     return list(map(terminal, [describe_tested(decision), *failures, *unused, *findings, last]))
 
 
