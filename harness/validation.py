@@ -17,7 +17,7 @@ from splitbrain.harness.explore import profiles
 from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_schedule_problems
 from splitbrain.harness.nemesis.fault import TRIGGERS
-from splitbrain.harness.nemesis.faults.disk import MODEL
+from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_nemesis
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
@@ -85,11 +85,22 @@ def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> It
         yield "--nemesis explore: it cannot be combined with `scenario`, `schedule` or `operations`"
     if test.profile not in (None, *profiles.PROFILES):
         yield f"swarm: unknown profile {short(str(test.profile))}"
+    requested = profiles.list_requested(test.explore)
+    for spec in test.as_requested.nemesis if profiles.MIX not in requested else ():
+        if spec.named and not any(_applies_to_episodes(spec, name) for name in requested if name != profiles.LOAD):
+            yield f"--nemesis {short(format_nemesis([spec]))}: only the profile mix injects it; add mix, or omit it"
     if custom is not None:
         yield from profiles.find_name_problems(test.explore, [*FAULTS, *custom])
         system = SYSTEMS.find(test.system)
         for name in sorted({*system.exclude_faults} - {*FAULTS, *custom}):
             yield f"--system {system.name}: exclude_faults: unknown fault {short(name)}; see `splitbrain nemesis`"
+
+
+def _applies_to_episodes(spec: NemesisSpec, profile: str) -> bool:
+    """Return whether the profile injects the fault as named. Episodes choose all but the kind of power failure."""
+    is_power_failure = spec.name == DiskFault.name and spec.given.get("kind", POWER_FAILURES[0]) in POWER_FAILURES
+    chosen = spec.given.keys() & TRIGGERS if is_power_failure else spec.given
+    return spec.name in profiles.list_episode_faults(profile) and not chosen and not spec.lasting
 
 
 def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[str] | None) -> Iterator[str]:

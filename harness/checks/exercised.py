@@ -29,7 +29,7 @@ def list_warnings(lacks_failover: bool, has_explored: bool, points: Sequence[Poi
         )
         warnings["leader"] = f"the leader never changed, so failover was not tested; {advice}"
     if points is not None and not any(is_rename_or_deletion(row.point) for row in points):
-        advice = "declare `stress_settings` in the adapter, or raise --time-limit"
+        advice = "make them frequent with --tuning or the adapter's `stress_settings`, or raise --time-limit"
         warnings["files"] = f"no file was renamed or deleted, so snapshots and compaction may be untested; {advice}"
     return warnings
 

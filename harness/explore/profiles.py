@@ -17,7 +17,7 @@ SERVICE, RECOVERY, REJOIN, MAJORITY, FIRST_START = POINT_PROFILES = tuple(
 )
 
 PROFILES: Final = {
-    LOAD: "no faults, many clients and no rate limit",
+    LOAD: "no faults and a heavy load",
     ELECTIONS: "leaders are cut off or stopped until another node leads",
     POWER: "all nodes lose power, again and again",
     NESTED: "one node is held while another crashes",
@@ -47,6 +47,9 @@ STRESS_SHARE: Final = 0.75
 
 _MIN_NODES_FOR_FAILOVER = 3
 
+_PARTS: Final = {"restart": {"kill"}, "disk": {"kill"}, "events": {"kill", "disk", "packets", *HOLDING_FAULTS}}
+"""The faults that consist of others. For example, a power failure is also a kill."""
+
 
 class Situation(Struct, frozen=True):
     """What a run has to work with. `no_points` says why there are no crash points, if there are none."""
@@ -70,8 +73,8 @@ def find_obstacle(profile: str, situation: Situation) -> str | None:
     """Return why the profile is not possible, or None if it is."""
     if profile in POINT_PROFILES and situation.no_points:
         return situation.no_points
-    if profile in (ELECTIONS, NESTED, REJOIN, MAJORITY) and len(situation.nodes) == 1:
-        return "there is only one node"
+    if profile in (NESTED, REJOIN) and len(situation.nodes) == 1:
+        return "it needs more than one node"
     if profile in (ELECTIONS, MAJORITY) and not situation.can_fail_over:
         return "it needs three nodes" if situation.has_failover else "the system has no failover"
     for alternatives in _list_needs(profile):
@@ -108,8 +111,8 @@ def list_episode_faults(profile: str) -> Sequence[str]:
 
 
 def list_excluded_faults(names: Collection[str]) -> set[str]:
-    """Return the names, and the faults that include one of them: a restart or a power failure is also a kill."""
-    return {*names, *(("restart", "disk") if "kill" in names else ())}
+    """Return the names, and the faults that include one of them."""
+    return {*names, *(fault for fault, parts in _PARTS.items() if not parts.isdisjoint(names))}
 
 
 def list_requested(exploration: Exploration) -> list[str]:

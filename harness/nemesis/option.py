@@ -109,6 +109,8 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     if exploration is not None:
         problems += [f"--nemesis {name}: it is both named and excluded" for name in named & {*exploration.excluded}]
         specs = [spec for spec in specs if spec.name not in exploration.excluded]
+        if problems and any(item.partition(":")[0] not in (*FAULTS, *(custom or ()), EXPLORE) for item in items):
+            problems.append(f"to choose a profile, write {EXPLORE}:PROFILE")
     if sum(AT in spec.given for spec in specs) > 1:
         problems.append(f"--nemesis {text}: only one fault can have {AT}=; a scenario can inject several at a point")
     if lasting_problem := find_lasting_problem(specs):

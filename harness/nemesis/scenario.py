@@ -324,6 +324,6 @@ def find_role_problems(scenario: Sequence[str], nodes: Sequence[Node], has_leade
         if isinstance(step, WaitForLeader) and not has_leader:
             yield f"{_locate(scenario, index)}: {no_leader}; wait for `an update` instead"
         if unknown := [role for role in _list_roles(step) if role not in known]:
-            cause = "" if has_leader else f"{no_leader}, so "
+            cause = f"{no_leader}, so " if not has_leader and unknown[0].startswith(("leader", "follower")) else ""
             choices = short(", ".join(known), 300)
             yield f"{_locate(scenario, index)}: unknown role {short(unknown[0])}; {cause}choose from {choices}"

@@ -66,6 +66,16 @@ def test_an_excluded_fault_is_in_no_profile(fault):
     assert not any(fault in test.select_layers(test.new_system()) for test in tests)
 
 
+@pytest.mark.parametrize("fault", ["disk", "pause", "kill", "partition", "packets"])
+def test_an_excluded_fault_comes_back_neither_in_events_nor_as_a_lasting_fault(fault):
+    tests = [explore(seed, f"explore:mix,-{fault}", system="raft", env="sim") for seed in range(100)]
+    assert {fault, "events"}.isdisjoint(spec.name for test in tests for spec in test.nemesis)
+
+
+def test_episodes_accept_the_kind_of_power_failure():
+    assert explore(nemesis="explore:power,disk:torn:all:model=posix").profile == "power"
+
+
 def test_a_fault_that_the_user_names_overrides_the_adapter():
     assert "power" in list_profiles(system="nats", nemesis="explore,disk:lose")
 
@@ -119,10 +129,14 @@ def test_the_command_and_the_stored_test_give_the_same_test(seed, options):
         ("explore:powr", "powr"),
         ("explore,-clok", "clok"),
         ("explore,-disk:torn", "disk:torn"),
+        ("explore,power", "explore:"),
         ("explore,all", "all"),
         ("all,-clock", "-clock"),
         ("explore,kill,-kill", "kill"),
         ("explore:power,-disk", "power"),
+        ("explore:load,kill", "mix"),
+        ("explore:points,kill:at=a", "mix"),
+        ("explore:power,disk:full", "mix"),
         ("kill:at=a,pause:at=b", "at="),
         ("kill:at=a:on=b", "at="),
         ("kill:at=/(/", "at="),
