@@ -65,7 +65,7 @@ class CrashPoints:
         return str(await self._call(node, "find_hold_state", {}))
 
     async def release(self, node: str) -> None:
-        """Let the node go on from the claimed point."""
+        """Let the node continue from the claimed point."""
         await self._call(node, "release_point", {})
 
     async def count(self, nodes: Sequence[str]) -> Counter[str]:

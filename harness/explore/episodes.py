@@ -114,7 +114,7 @@ class Episodes(Struct, frozen=True):
         return [*steps, *self._crash(aim, self.random.choice(("source", "all")))]
 
     def _change_majority(self, aim: Aim) -> list[str]:
-        """Form a majority that depends on a stale node, crash it as that node catches up, and go on with another."""
+        """Form a majority that depends on a stale node, crash it as that node catches up, and switch to another."""
         roles = self._list_roles()
         late = roles.pop(0 if self.random.random() < _STALE_LEADER_SHARE else 1)
         partners, absent = roles[: (len(roles) + 1) // 2], roles[(len(roles) + 1) // 2 :]

@@ -52,7 +52,7 @@ class Memory:
     def open(self) -> Iterator[Sweep]:
         """Yield the sweep, and save it afterwards. Other runs wait meanwhile.
 
-        No verdict depends on the file. If it cannot be used, the run says so and goes on with what it knows.
+        No verdict depends on the file. If it cannot be used, the run says so and continues with what it knows.
         """
         with ExitStack() as stack:
             with self._tolerate_errors():

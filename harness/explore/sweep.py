@@ -1,7 +1,7 @@
 """Choose the crash point and the kind of crash for the next episode. This module does no I/O.
 
 There is no learning phase: a node is held at the first point that matches a pattern and is not skipped, even at one
-that nobody has seen before. Points and kinds of crash are swept together, since a power failure may undo the very
+that no run has seen before. Points and kinds of crash are swept together, since a power failure may undo the very
 operation that a kill would expose.
 """
 

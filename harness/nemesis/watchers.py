@@ -198,7 +198,7 @@ class PointWatcher:
         await self.release()
 
     async def release(self) -> None:
-        """Let the node go on that was held last, unless a fault has killed it."""
+        """Release the node that was held last, unless a fault has killed it."""
         node, self._held = self._held, None
         if node is not None:
             await self._points.release(node)

@@ -205,7 +205,7 @@ class Session:
         return cluster
 
     async def _form(self, cluster: Cluster) -> bool:
-        """Return whether the run can go on. Raises `EnvironmentFailure` if no healthy cluster forms in time."""
+        """Return whether the run can continue. Raises `EnvironmentFailure` if no healthy cluster forms in time."""
         if problem := await cluster.form(self.test.timeouts.startup_timeout):
             raise EnvironmentFailure(problem)
         return True

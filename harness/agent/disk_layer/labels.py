@@ -77,7 +77,7 @@ class Labeller:
         """The files that are removed as soon as they are created, to test a directory. Their calls have no label."""
 
     def forget_operations(self) -> None:
-        """Begin anew, because the node's processes are gone, and a power failure may undo renames."""
+        """Forget all files, because the node's processes are gone, and a power failure may undo renames."""
         self._files.clear()
 
     def is_probe(self, point: str) -> bool:

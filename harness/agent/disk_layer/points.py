@@ -106,7 +106,7 @@ class CrashPoints:
             return self._claimed.state if self._claimed else RELEASED
 
     def release_point(self) -> None:
-        """Let the node go on from the point that was claimed, if it is still there."""
+        """Let the node continue from the point that was claimed, if it is still there."""
         with self._has_hold:
             if self._hold is self._claimed:
                 self._end_hold(RELEASED)
