@@ -282,7 +282,8 @@ def _build_counterexample_period(
 def _build_fault_period(row: FaultRow) -> FaultPeriod:
     end_ms = None if row.end is None else 1000 * row.end
     evidence = "; ".join(filter(None, [describe_evidence(row), row.trouble, row.lost]))
-    return FaultPeriod(1000 * row.begin, end_ms, row.asked, row.resolved, evidence)
+    asked = row.fault if row.point else row.asked  # `resolved` names the point more legibly than its pattern
+    return FaultPeriod(1000 * row.begin, end_ms, asked, row.resolved, evidence)
 
 
 def _find_violation_period(results: SavedResults | None, known: Mapping[str, Period | None]) -> Period | None:
