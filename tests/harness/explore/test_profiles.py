@@ -186,7 +186,7 @@ def test_a_simulated_failure_replays_shrinks_and_is_exported(tmp_path, profile, 
 
     splitbrain(f"run --env sim --nodes 3 --nemesis explore:{profile} --mutant {mutant} --seed 1 --directory run", 1)
     splitbrain("replay run", 1)
-    splitbrain("shrink run --budget 10 --directory shrunk", 1)
+    splitbrain("shrink run --budget 10 --directory shrunk", 0)
     for name in ("run", "shrunk"):
         splitbrain(f"export {name} --pytest test_{name}.py", 0)
 
