@@ -80,7 +80,7 @@ def engine_of(name: str, jobs: int, stack: ExitStack) -> Executor:
     return dask.connect(cluster.scheduler_address, keep_all_files=False)
 
 
-def nothing(assignment: Assignment, limits: RunLimits, keep_all_files: bool) -> bytes:
+def nothing(assignment: Assignment, limits: RunLimits, keep_all_files: bool, sweeps: bytes) -> bytes:
     """What a worker gives back of a run, without having made one; as large as a valid run's results are."""
     from splitbrain.harness.campaign.pools.dask import RemoteRun, pack_run
 
