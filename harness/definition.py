@@ -16,6 +16,7 @@ from splitbrain.harness.explore.profiles import MIX
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule, recorded_tuning
+from splitbrain.harness.nemesis.faults.data import DataFault
 from splitbrain.harness.nemesis.option import (
     DEFAULT,
     Exploration,
@@ -34,6 +35,7 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.test import (
     LOAD_OPTIONS,
+    MIN_NODES_FOR_LASTING_FAULT,
     Test,
     apply_profile,
     format_tuning,
@@ -122,7 +124,15 @@ def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]
     system = SYSTEMS.find(test_options.system)
     is_explicit = test_options.nemesis is not None
     text = DEFAULT if test_options.nemesis is None else test_options.nemesis
-    specs = parse_nemesis(text, test_options.interval, list_adapter_faults(system))
+    custom = list_adapter_faults(system)
+    specs = parse_nemesis(text, test_options.interval, custom)
+    for spec in [spec for spec in specs if issubclass(fault_type(spec.name, custom), DataFault)]:
+        has_minority = nodes >= MIN_NODES_FOR_LASTING_FAULT
+        if not spec.named and not (has_minority and spec.name in system.tolerated_faults):
+            specs = tuple(other for other in specs if other != spec)
+        elif not has_minority and "target" not in spec.given:
+            hint = f"use --nodes 3 or more, or choose a target, as in {spec.name}:one"
+            raise UsageError(f"--nemesis {spec.name}: it hits a minority, and this cluster has none; {hint}")
     if nodes == 1:
         if impossible := [
             spec.name for spec in specs if is_explicit and spec.named and fault_type(spec.name).needs_peers

@@ -19,7 +19,8 @@ from splitbrain.harness.environments.temporary import remove_all_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.undo_log import AbandonedLog, FaultEntry, RunEntry, UnreadableLog, lock_abandoned_logs
+from splitbrain.harness.nemesis.faults.process import ShutdownFault
+from splitbrain.harness.undo_log import AbandonedLog, FaultEntry, UnreadableLog, lock_abandoned_logs
 
 Say = Callable[[str], None]
 
@@ -57,7 +58,7 @@ def _heal_run(log: AbandonedLog | UnreadableLog, say: Say) -> bool:
         return False
     lines: list[str] = []
     try:
-        _reclaim_resources(log.run, lines.append)
+        _reclaim_resources(log, lines.append)
         log.remove()
     except EnvironmentFailure as failure:
         complete = False
@@ -73,10 +74,14 @@ def _heal_run(log: AbandonedLog | UnreadableLog, say: Say) -> bool:
 
 def _describe_fault(entry: FaultEntry) -> str:
     """Return what has become of a fault that was active when its harness died."""
-    if entry.fault in FAULTS:
+    if _is_built_in(entry):
         return f"undone: {entry.fault}, {entry.description}"
     fault = f"the custom fault {short(entry.fault)} at {short(entry.description)}"
     return f"not undone: {fault}; if its effect outlives the run, do what its `stop` does"
+
+
+def _is_built_in(entry: FaultEntry) -> bool:
+    return entry.fault in FAULTS and "name" not in entry.resolved  # a custom fault may have a built-in name
 
 
 def _run_coroutine(coroutine: Coroutine[Any, Any, None]) -> None:
@@ -85,15 +90,17 @@ def _run_coroutine(coroutine: Coroutine[Any, Any, None]) -> None:
     asyncio.run(coroutine)
 
 
-def _reclaim_resources(run: RunEntry, say: Say) -> None:
+def _reclaim_resources(log: AbandonedLog, say: Say) -> None:
     """Let the run's environment remove what is left of it. Raises `EnvironmentFailure`."""
+    run, shutdowns = log.run, [e for e in log.active_faults if e.fault == ShutdownFault.name and _is_built_in(e)]
     environment = ENVIRONMENTS.get(run.environment)
     if environment is None:
         raise EnvironmentFailure(
             f"unknown environment {run.environment}: use the splitbrain version that started the run"
         )
     try:
-        _run_coroutine(environment.reclaim(run.machines, say))
+        stopped = [node for entry in shutdowns for node in ShutdownFault.decode_injection(entry.resolved).nodes]
+        _run_coroutine(environment.reclaim({**run.machines, "stopped": stopped}, say))
     except msgspec.ValidationError as error:
         version = "its undo log was written by another version of splitbrain: use that one"
         raise EnvironmentFailure(f"{version} ({error})") from error

@@ -21,7 +21,7 @@ from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.clock_modes import CLOCKS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.option import DEFAULT, parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, parse_nemesis
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.untrusted import CodeName, Word
@@ -123,7 +123,8 @@ def parse_concurrency(text: str, nodes: int = 1) -> int:
 
 def _validate_nemesis(text: str) -> None:
     """Raise `UsageError` if the value of `--nemesis` is malformed or has an interval that is out of range."""
-    for spec in parse_nemesis(text, 1.0, custom=None):
+    # `explore` may be a custom fault, so such a list is validated only with the adapter.
+    for spec in () if is_exploring(text) else parse_nemesis(text, 1.0, custom=None):
         if not MIN_INTERVAL_S <= spec.interval_s <= MAX_SECONDS:
             problem = f"interval={spec.interval_s:g} must be from {MIN_INTERVAL_S:g} to {MAX_SECONDS:g}"
             raise UsageError(f"--nemesis {short(text)}: {problem}")

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.harness import options
+from splitbrain.harness.agent.data_files import is_glob
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -17,8 +18,9 @@ from splitbrain.harness.explore import profiles
 from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_schedule_problems
 from splitbrain.harness.nemesis.fault import TRIGGERS
+from splitbrain.harness.nemesis.faults.data import FILE, DamageFault
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
-from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_nemesis
+from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_single_fault
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
     WaitForLog,
@@ -97,9 +99,9 @@ def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> It
 
 
 def _applies_to_episodes(spec: NemesisSpec, profile: str) -> bool:
-    """Return whether the profile injects the fault as named. Episodes choose all but the kind of power failure."""
+    """Return whether the profile injects the fault as named. Episodes choose all but kinds of damage or power loss."""
     is_power_failure = spec.name == DiskFault.name and spec.given.get("kind", POWER_FAILURES[0]) in POWER_FAILURES
-    chosen = spec.given.keys() & TRIGGERS if is_power_failure else spec.given
+    chosen = spec.given.keys() & TRIGGERS if is_power_failure or spec.name == DamageFault.name else spec.given
     return spec.name in profiles.list_episode_faults(profile) and not chosen and not spec.lasting
 
 
@@ -166,7 +168,7 @@ def _find_nemesis_problems(specs: Sequence[NemesisSpec], custom: Collection[str]
             errors.append(f"--interval {spec.interval_s:g}: must be from {MIN_INTERVAL_S:g} to {MAX_SECONDS:g}")
         try:
             text = format_nemesis((msgspec.structs.replace(spec, named=True, interval_s=1.0),))
-            parsed = parse_nemesis(text, 1.0, custom)
+            parsed = parse_single_fault(text, 1.0, custom)
         except (UsageError, KeyError, ValueError, ArithmeticError):
             parsed = ()
         if [(parsed_spec.name, dict(parsed_spec.given)) for parsed_spec in parsed] != [(spec.name, dict(spec.given))]:
@@ -194,7 +196,8 @@ def _find_window_problems(window: FaultWindow, nodes: Sequence[str]) -> list[str
     """Validate a scheduled fault, and return the error messages: unsafe characters, huge numbers or unknown nodes."""
     where = f"schedule: {short(window.fault)} at {window.begin_ns / 1e9:g} s"
     asked = {key: value for key, value in window.asked.items() if key not in TRIGGERS}  # patterns have their rules
-    values = [*_walk_scalars(asked), *_walk_scalars(window.resolved or {})]
+    parts = [item for part in (asked, window.resolved or {}) for item in part.items()]
+    values = [*_walk_scalars([(key, value) for key, value in parts if not (key == FILE and is_glob(value))])]
     unsafe = next((value for value in values if not _is_safe_value(value)), None)
     errors = [] if unsafe is None else [f"{where}: invalid value {short(repr(unsafe))}"]
     targets = [] if window.resolved is None else window.resolved.get("nodes")

@@ -10,15 +10,16 @@ import argparse
 import base64
 import io
 import json
-import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from . import disk_space, libfaketime, mounts
 from .background import PERIOD_S, resident_kilobytes
+from .data_files import DataFiles
 from .layers import FaultLayers, find_obstacles
 from .logs import LogFollower, TraceFollower, add_logged_output, count_printed_bytes, read_last_lines
 from .measurements import (
@@ -56,6 +57,7 @@ _QUEUE_COUNTS_FILE = "packets.json"
 _BASELINE_MEMORY_FILE = "memory.json"
 _LOG_FILE = "node.log"
 _LAST_KILL_FILE = "killed.json"
+_LAST_CHANGE_FILE = "changed.json"
 _COUNTING_CHAIN = "count"
 
 Arguments = Mapping[str, Any]
@@ -73,6 +75,7 @@ class Agent:
         self._data_directory = directory / "data"
         self._data_directory.mkdir(parents=True, exist_ok=True)
         self._layers = FaultLayers(directory, self._data_directory)
+        self._data_files = DataFiles(directory)
         self._unit: str = options.service
         self._node = open_node_process(directory, self._unit)
         self._stray_data = StrayData(directory, lambda: [process.pid for process in self._node.tree()])
@@ -118,9 +121,9 @@ class Agent:
         """Begin to stop the node gracefully, without waiting for it."""
         self._node.terminate()
 
-    def stop(self) -> int | None:
-        """Stop the node gracefully and wait for it. Return its pid, or None if it was not running."""
-        return self._node.stop(_DEADLINE_S)
+    def shutdown_state(self) -> tuple[bool, bool]:
+        """After `terminate`, return whether any process is left, and whether something else has used SIGKILL."""
+        return bool(self._node.tree()), self._node.was_killed_in_shutdown()
 
     def kill(self, request: str, role: str = NO_ROLE) -> int | None:
         """SIGKILL the node, or one of its roles. Return its pid, or None if it was not running.
@@ -133,15 +136,6 @@ class Agent:
             return _read_counts(self._directory / _LAST_KILL_FILE).get(request)
         self.write(_LAST_KILL_FILE, json.dumps({request: pid}))
         return pid
-
-    def wipe(self) -> None:
-        """Kill the node and remove its data. Its traces and logs stay."""
-        self._node.kill(_DEADLINE_S)
-        for path in self._data_directory.iterdir():
-            if path.is_dir() and not path.is_symlink():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
 
     def pause(self, role: str = NO_ROLE) -> int | None:
         """SIGSTOP the processes of the node, or of one of its roles. Return its pid, or None if it was not running."""
@@ -160,6 +154,7 @@ class Agent:
         for process in (self._queue_process, self._slow_process, self._memory_process, self._node):
             process.kill(_DEADLINE_S)
         self._stray_data.close()
+        self._data_files.remove_copies()
         self._layers.remove()
         self._node.wait_for_exit_records(_DEADLINE_S)  # a new file would keep the directory from being removed
         shorten_log(self._directory / _LOG_FILE)
@@ -334,6 +329,18 @@ class Agent:
         temporary = path.with_name(path.name + ".new")
         temporary.write_text(text, encoding="utf-8")
         temporary.replace(path)
+
+    def write_bytes(self, name: str, data: str) -> None:
+        """Overwrite a file in the node's directory with data in base64. The file keeps its owner."""
+        (self._directory / name).write_bytes(base64.b64decode(data))
+
+    def access_data(self, request: str, method: str, arguments: Arguments) -> object:
+        """Call a method of `DataFiles`. `request` is a unique id, by which a retry gets the first reply."""
+        with suppress(FileNotFoundError, KeyError):
+            return json.loads((self._directory / _LAST_CHANGE_FILE).read_bytes())[request]
+        reply = getattr(self._data_files, method)(**arguments)
+        self.write(_LAST_CHANGE_FILE, json.dumps({request: reply}))
+        return reply
 
     def append_log(self, text: str) -> None:
         """Append text to the node's log."""

@@ -31,8 +31,8 @@ _NOT_DATA = (
 )
 """Files with these paths are not data, even if they are read back."""
 _OF_THE_HARNESS = (
-    r"data|\.(layers|commands|roles)|(node|agent)\.log|trace\.jsonl|ends(\.\w+)?|faketime"
-    r"|(clock|disk|killed|memory|packets)\.json(\.\w+)*"
+    r"data|\.(layers|commands|roles|copies)|(node|agent)\.log|trace\.jsonl|ends(\.\w+)?|faketime"
+    r"|(changed|clock|disk|killed|memory|packets)\.json(\.\w+)*"
 )
 """The entries of a node's directory that are left out."""
 _SHARED = r"/(tmp|var(/tmp|/lib)?|home(/[^/]+)?|root|opt|srv|mnt|etc|usr(/local)?)?"

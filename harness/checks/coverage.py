@@ -108,6 +108,7 @@ def check_nemesis(
         advice = _NO_TRIGGER_HINT if "events" in missing else ""
         unmatched = [short(str(pattern)) for name, pattern in (patterns or {}).items() if name in missing]
         causes = "".join(f"; no node that could be targeted logged a line that matches `{text}`" for text in unmatched)
+        causes += "".join(f"; {hint}" for name in missing if (hint := fault_type(name).skipped_hint))
         return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place{causes}", advice)
     if unproved := [f"inconclusive: {_describe_unproved_fault(row)}" for row in faults if not row.proved]:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))

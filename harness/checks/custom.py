@@ -67,16 +67,17 @@ async def run_custom_checks(
 ) -> dict[str, Check]:
     """Fetch the logs to `run`, run the system's checks one after the other, and return their rows by name."""
     await environment.fetch(run)
-    return await environment.call_adapter(_run_checks, system, environment, events, run, has_recovered)
+    live = [node for node in environment.nodes if node not in environment.damaged.absent] if has_recovered else None
+    return await environment.call_adapter(_run_checks, system, environment, events, run, live)
 
 
 async def _run_checks(
-    system: System, environment: Connections, events: Sequence[Event], run: Path, has_recovered: bool
+    system: System, environment: Connections, events: Sequence[Event], run: Path, live: Sequence[Node] | None
 ) -> dict[str, Check]:
     logs = _NodeLogs(run, environment.nodes)
     rows = {}
     for declared in checks.list_checks(system):
-        nodes = [environment.location(node) for node in environment.nodes] if has_recovered else _UnrecoveredNodes()
+        nodes = _UnrecoveredNodes() if live is None else [environment.location(node) for node in live]
         rows[declared.name] = await _run_with_timeout(declared, system, events, logs, nodes)
     return rows
 

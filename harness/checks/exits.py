@@ -78,7 +78,8 @@ class ExitMonitor:
         """Append the exits since the last poll to `exits`."""
         environment = self._environment
         since_ns, began_ns = self._last_poll_ns, environment.now_ns()
-        for node, endings in (await environment.on_all(environment.nodes, environment.unexpected_exits)).items():
+        exits = await environment.on_all(environment.nodes, environment.excuses.list_unexcused_exits)
+        for node, endings in exits.items():
             # Exits are told apart by pid and status, since systemd forgets old ones. All containers have pid 0.
             counts: Counter[tuple[Node, int, int]] = Counter()
             for ending in tuple(endings):

@@ -288,7 +288,7 @@ def _check_cluster(
         doubtful = [ending for ending in exits if policy.is_failure(ending) and follows_corruption(ending, faults)]
         checks["exits"] = check_exits(exits, policy, patterns, doubtful)
     if patterns:
-        checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.disk_error_output)
+        checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.excused_output)
     return {**checks, **observations.custom_checks}
 
 

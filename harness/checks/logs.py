@@ -57,7 +57,7 @@ def check_log_patterns(
 ) -> Check:
     """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown.
 
-    `excused` has the ranges of each node's output that disk errors explain. A match that they only may explain, for
+    `excused` has the ranges of each node's output that faults explain. A match that they only may explain, for
     example because its position in the output is unknown, also makes the verdict unknown.
     """
     if logs is None or not logs.sizes:
@@ -83,10 +83,8 @@ def check_log_patterns(
     if missing:
         return Check(Verdict.UNKNOWN, f"not every log was searched: {', '.join(missing)} could not be fetched")
     if doubtful is not None:
-        return Check(
-            Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a disk error may explain it: {doubtful}"
-        )
-    exception = ", except during disk errors" if excused else ""
+        return Check(Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a fault may explain it: {doubtful}")
+    exception = ", except where a fault explains it" if excused else ""
     return Check(Verdict.VALID, f"no line of {len(logs.sizes)} logs matches a fatal pattern{exception}")
 
 

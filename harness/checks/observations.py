@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -50,7 +50,8 @@ class RunObservations(msgspec.Struct):
     - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
-    - `disk_error_output`: see `Machines.disk_error_output`.
+    - `excused_output`: what each node printed during disk errors, or while it was excused (`environments.excuses`).
+    - `absent`: the damaged nodes that did not work in the healed cluster.
     - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
     - `stray_data`: where a node keeps data that the power failures did not reach.
     - `custom_checks`: the row of each of the adapter's checks.
@@ -81,7 +82,8 @@ class RunObservations(msgspec.Struct):
     exit_policy: ExitPolicy = ExitPolicy()
     fatal_log_patterns: Sequence[str] = ()
     logs: FetchedLogs | None = None
-    disk_error_output: Mapping[str, Sequence[OutputRange]] = {}
+    excused_output: Mapping[str, Sequence[OutputRange]] = {}
+    absent: Collection[Node] = ()
     layer_failure: str | None = None
     stray_data: str | None = None
     custom_checks: Mapping[str, Check] = {}

@@ -84,7 +84,8 @@ def _check_liveness(test: Test, observations: RunObservations, events: Sequence[
         stall_limit_s += max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
         if stall := find_first_stall(events, workload.reads, stall_limit_s):
             return _build_liveness_check(stall_violation(stall, stall_limit_s))
-    return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}")
+    without = f", without {', '.join(observations.absent)}, whose data is damaged" if observations.absent else ""
+    return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}{without}")
 
 
 def excuse_corruption(recovery: Check, events: Sequence[Event]) -> Check:

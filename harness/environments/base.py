@@ -28,7 +28,9 @@ from splitbrain.harness.agent.measurements import Listener, Measurement, PortUse
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.capabilities import Capability as Capability
 from splitbrain.harness.environments.digest import Digest
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.excuses import Excuses
+from splitbrain.harness.environments.excuses import OutputRange as OutputRange
+from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.environments.points import CrashPoints, PointWatch
 from splitbrain.harness.environments.policy import Policy
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
@@ -76,12 +78,11 @@ class NodeObservation(msgspec.Struct, frozen=True):
         return next((measurement for measurement in self.measured if isinstance(measurement, kind)), kind())
 
 
-class OutputRange(NamedTuple):
-    """A range of the bytes that a node has printed, which disk errors explain or, without `is_certain`, may explain."""
+class Shutdown(NamedTuple):
+    """The outcome of a graceful stop. A node `was_killed` if it did not exit in time."""
 
-    begin: int
-    end: float
-    is_certain: bool = True
+    was_running: bool
+    was_killed: bool = False
 
 
 class ConnectFailed(Exception):  # noqa: N818
@@ -222,8 +223,18 @@ class MemberActions(Protocol):
     def is_complete(self) -> bool:
         """Whether every node has a member, and no change is in progress."""
 
+    @property
+    def confirmed(self) -> frozenset[Node] | None:
+        """The nodes whose members have joined, if the adapter adds and removes them one at a time; else None."""
+
+    def find_unfinished_change(self) -> str | None:
+        """Describe what a change of one member is waiting for, if anything."""
+
+    def find_obstacle(self) -> str | None:
+        """Return why the cluster cannot be blamed for a change that does not end; None if it can."""
+
     def change(self, *steps: Collection[Node]) -> None:
-        """Change the membership to each set of nodes in turn, replacing any earlier request.
+        """Change the membership to each set of nodes in turn. The steps may replace those of an earlier request.
 
         Nodes that leave are wiped, and nodes that rejoin start as new members. Returns immediately, because the change
         may have to wait for a working majority.
@@ -235,19 +246,79 @@ class MemberActions(Protocol):
     def is_vacant(self, node: Node) -> bool:
         """Return whether the node's member has been destroyed and has no replacement yet."""
 
-    async def transfer(self, node: Node) -> bool:
-        """Ask the leader to hand over to the node, and return whether it agreed."""
+    async def transfer(self, node: Node) -> str | None:
+        """Ask the leader to hand over to the node. Return None if it agreed, and else what happened instead."""
+
+
+class DamageActions(Protocol):
+    """The nodes that `wipe` or `damage` has hit, until a new member replaces them. Statuses are `NodeStatus`."""
+
+    absent: Collection[Node]
+    """The damaged nodes without which the healed cluster had to do."""
+    failure: EnvironmentFailure | None
+    """Why the last attempt to start a damaged node has failed."""
+
+    @property
+    def nodes(self) -> Collection[Node]: ...
+
+    @property
+    def unrecovered(self) -> frozenset[Node]:
+        """The nodes that have not caught up, or are down again."""
+
+    @property
+    def unverified(self) -> frozenset[Node]:
+        """The nodes of which nobody can tell whether they have caught up, because the adapter has no `status`."""
+
+    def restart(self, node: Node, is_empty: bool) -> None:
+        """Note that the node is damaged, and start it in the background: its setup commands may need other nodes."""
+
+    async def forget(self, node: Node) -> None:
+        """Note that the node's member and its data are gone."""
+
+    def observe(self, nodes: Mapping[Node, NodeObservation], statuses: Mapping[Node, Any]) -> None:
+        """Take note of the nodes that have caught up."""
+
+    def find_behind(self, statuses: Mapping[Node, Any]) -> list[Node]:
+        """Return the damaged nodes that do not answer, know no leader, or have a shorter log than another node."""
+
+    def repair(self, nodes: Collection[Node]) -> None:
+        """Replace those of the nodes that do not catch up, in the background, if the system's members can change."""
+
+    def find_unfinished_repair(self) -> str | None:
+        """Describe what `restart` or `repair` is waiting for, if anything."""
+
+    def find_obstacle(self) -> str | None:
+        """Return why the cluster need not serve without its `absent` nodes; None if it must."""
+
+
+class FaultSupervisor(Protocol):
+    """What the nemesis provides to the custom faults that stop and start nodes."""
+
+    def find_holder(self, node: Node) -> str | None:
+        """Return the built-in fault that controls the node's processes, if any."""
+
+    def record_shutdown(self, node: Node) -> Callable[[], None]:
+        """Note in the undo log that the node is being stopped. Return a function that marks this as undone."""
 
 
 class CustomFaultActions(Protocol):
     """The custom faults of the system's adapter, by name."""
 
+    supervisor: FaultSupervisor | None
+
     @property
     def is_any_active(self) -> bool:
         """Whether a fault was started at some node, and has not been stopped there yet."""
 
+    @property
+    def held_nodes(self) -> Collection[Node]:
+        """The nodes that a fault keeps down, or may crash."""
+
     async def start(self, name: str, node: Node) -> object:
-        """Start the fault at the node, and return its evidence as JSON. Raises `EnvironmentFailure` if it has none."""
+        """Start the fault at the node, and return its evidence as JSON, or the `SkipFault` that it has raised.
+
+        Raises `EnvironmentFailure` if it has no evidence.
+        """
 
     def stop(self, name: str, node: Node) -> None:
         """Begin to stop the fault at the node, if it was started there. Returns immediately."""
@@ -265,7 +336,7 @@ class CustomFaultActions(Protocol):
 class FaultActions(Runtime):
     """The primitives that inject and undo faults. Every action may raise `EnvironmentFailure`.
 
-    All are idempotent except `redeliver_packets`, and `wipe`, which picks a new member name each time.
+    All are idempotent except `redeliver_packets`, `damage_file`, and `wipe`, which picks a new member name each time.
     """
 
     nodes: tuple[Node, ...]
@@ -294,8 +365,8 @@ class FaultActions(Runtime):
         """Start the node on its existing data, unless it is running. Of a node with roles, start those that are not."""
 
     @abstractmethod
-    async def stop(self, node: Node) -> None:
-        """Shut the node down gracefully and wait until it has exited."""
+    async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
+        """Shut the node down gracefully, and kill it if it has not exited after `timeout_s`."""
 
     @abstractmethod
     async def kill(self, node: Node) -> bool:
@@ -399,8 +470,30 @@ class FaultActions(Runtime):
     custom_faults: CustomFaultActions
     """Only set where `Capability.CUSTOM` is."""
 
-    # -- members
+    excuses: Excuses
 
+    # -- data and members
+
+    async def clear(self, node: Node) -> int:
+        """SIGKILL the node and delete its data. Return the number of files. Needs `Capability.DATA`."""
+        raise EnvironmentFailure(f"{node}: its data cannot be deleted here")
+
+    async def prepare(self, node: Node) -> None:
+        """After `clear`, write the node's files and run its setup commands again."""
+        raise EnvironmentFailure(f"{node}: cannot be set up again here")
+
+    async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
+        """Return the files that `damage_file` may choose; see `agent.data_files`. Needs `Capability.DATA`."""
+        return ()
+
+    async def copy_files(self, node: Node, pattern: str) -> None:
+        """Save the copies to which `damage_file` rolls back."""
+
+    async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
+        """SIGKILL the node, durably damage one file, and describe that. Return None if there is no such file."""
+        return None
+
+    damaged: DamageActions
     members: MemberActions
 
     @abstractmethod
@@ -437,6 +530,11 @@ class Machines(Runtime):
     @classmethod
     def why_no_layers(cls, service: str | None) -> str | None:
         """Return why nodes can never have a disk or clock layer here; None if they may. `service` is the system's."""
+        return None
+
+    @classmethod
+    def why_no_data(cls, service: str | None) -> str | None:
+        """Return why faults must not touch the nodes' data here; None if the run creates their directories."""
         return None
 
     stray_data: StrayDataSearch | None = None
@@ -480,6 +578,7 @@ class Machines(Runtime):
     async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
         """Remove the resources of a dead run, given its `cleanup_record`, and report each removal in one line.
 
+        The record also has the key `stopped`, with the nodes that the run has shut down and not started again.
         Raises `EnvironmentFailure` if something could not be removed; the call may then be repeated.
         """
 
@@ -496,6 +595,9 @@ class Machines(Runtime):
         observation = await self.observe(node)
         return all(process.pid is not None for process in (observation, *observation.roles.values()))
 
+    async def is_any_running(self, nodes: Collection[Node]) -> bool:
+        return any((await self.on_all(sorted(nodes), self.is_running)).values())
+
     async def find_port_use(self, node: Node) -> PortUse:
         """Return what listens on the port of the node's service, or where the node listens instead."""
         return (await self.observe(node)).get(PortUse)
@@ -511,6 +613,18 @@ class Machines(Runtime):
     async def last_log_line(self, node: Node) -> str | None:
         """Return the last line that the node printed; None if it printed nothing."""
         return None
+
+    async def count_printed_bytes(self, node: Node) -> int:
+        """Return exactly how much the node has printed so far."""
+        return (await self.sample_process(node)).log_bytes
+
+    async def read_file(self, node: Node, name: str) -> bytes:
+        """Return the content of a file in the node's directory."""
+        raise EnvironmentFailure(f"{node}: its files cannot be seen here")
+
+    async def write_file(self, node: Node, name: str, data: bytes) -> None:
+        """Create or overwrite a file in the node's directory."""
+        raise EnvironmentFailure(f"{node}: its files cannot be seen here")
 
     async def sample_process(self, node: Node) -> ProcessSample:
         """Return the state of the node's process and the length of its log. On real nodes, cheaper than `observe`."""
@@ -533,6 +647,7 @@ class Environment(Machines, FaultActions, Connections):
         """`say` takes one-line notices for the user, such as what is being built."""
         self.nodes = nodes
         self.say = say
+        self.excuses = Excuses(self.unexpected_exits, self.count_printed_bytes)
         self.address_changes = 0
         """How often a node's address has changed. Clients that were created earlier may have the wrong one."""
 

@@ -32,6 +32,8 @@ class Capability(StrEnum):
     """A node's machine can be given less CPU time."""
     MEMORY = "memory"
     DISK = "disk"
+    DATA = "data"
+    """The run has created the nodes' data directories, and so may wipe and damage them."""
     MEMBERSHIP = "membership"
     """Nodes can leave the cluster, and new ones can join it."""
     TRANSFER = "transfer"

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import os
+import posixpath
 import shlex
 from collections.abc import Callable, Sequence
 from subprocess import CalledProcessError, CompletedProcess
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
@@ -21,13 +22,19 @@ Argument = str | int | float | os.PathLike[str]
 CommandRunner = Callable[[list[str], str, float], "CompletedProcess[str]"]
 """Runs a command on a node, given its arguments, its input and its timeout in seconds."""
 
+NodeControl = Callable[..., Any]
+"""Carries out a method of `NodeLocation` for a custom fault, given its name and its arguments."""
+
 SERVICE_PORT: Final = 7000
 """The port of a node's service if its system does not choose another.
 
 It never changes, so that a firewall between machines can be opened for it once (docs/ssh.md).
 """
 
-_RUNNER = "_runner"
+SHUTDOWN_TIMEOUT_S: Final = 10.0
+"""How long a node gets to exit after SIGTERM, by default. Docker allows the same."""
+
+_RUNNER, _CONTROL = "_runner", "_control"
 
 _MAX_OUTPUT_CHARACTERS = 300
 
@@ -45,8 +52,13 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
     directory: str
     python: str = "python3"
     member: str = ""
-    """Empty until a membership change replaces the Raft replica on this node. Then it is the new replica's name, such
-    as `n3/2`."""
+    """Empty until a membership change replaces the member on this node. Then it is the new member's name, such as
+    `n3/2`."""
+
+    @property
+    def joins(self) -> bool:
+        """Whether the node's member is added to a running cluster, instead of being one of its founders."""
+        return bool(self.member)
 
     @property
     def probe_port(self) -> int:
@@ -120,11 +132,57 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
             raise CommandFailed(self.name, completed)
         return completed
 
+    def stop(self, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> str | None:
+        """In a custom fault: send the node SIGTERM, wait until it has exited, and kill it after `timeout_s`.
+
+        Return what happened, which can serve as the fault's evidence, or None if the node was not running. The node is
+        started again when the fault ends, at the latest.
+        """
+        if not isinstance(timeout_s, int | float) or not 0 < timeout_s < math.inf:
+            raise ValueError(f"node.stop: timeout_s must be a number of seconds greater than 0, not {timeout_s!r}")
+        return cast(str | None, self._control("stop", timeout_s))
+
+    def kill(self) -> str | None:
+        """In a custom fault: do the same as `stop`, but with SIGKILL."""
+        return cast(str | None, self._control("kill"))
+
+    def start(self) -> str | None:
+        """In a custom fault: start the node, without waiting until it is ready. Return None if it was running."""
+        return cast(str | None, self._control("start"))
+
+    def read_file(self, path: str | os.PathLike[str]) -> bytes:
+        """In a custom fault: return the content of a file in `directory`, to which `path` may be relative."""
+        return cast(bytes, self._control("read_file", self._find_name(path)))
+
+    def write_file(self, path: str | os.PathLike[str], content: bytes | str) -> None:
+        """In a custom fault: create or overwrite a file in `directory`, to which `path` may be relative."""
+        data = content.encode() if isinstance(content, str) else bytes(memoryview(content))
+        self._control("write_file", self._find_name(path), data)
+
+    def _find_name(self, path: str | os.PathLike[str]) -> str:
+        name = posixpath.relpath(posixpath.join(self.directory, path), self.directory)
+        if name.partition("/")[0] == "..":
+            raise ValueError(f"{path} is outside node.directory; use `node.run` for such files")
+        return name
+
+    def _control(self, method: str, *arguments: object) -> object:
+        control: NodeControl | None = vars(self).get(_CONTROL)
+        if control is None:
+            raise UsageError(f"node.{method} works only on the nodes that `start` and `stop` of a custom fault get")
+        return control(method, *arguments)
+
 
 def attach_runner(location: NodeLocation, runner: CommandRunner) -> NodeLocation:
     """Return a copy of the location whose `run` uses the runner."""
     copy = msgspec.structs.replace(location)
     vars(copy)[_RUNNER] = runner  # not a field, so that equality, hashing and JSON ignore it
+    return copy
+
+
+def attach_control(location: NodeLocation, control: NodeControl) -> NodeLocation:
+    """Return a copy of the location on which a custom fault can call `stop`, `start` and the like."""
+    copy = msgspec.structs.replace(location)
+    vars(copy).update(vars(location), **{_CONTROL: control})
     return copy
 
 

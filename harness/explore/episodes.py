@@ -33,13 +33,15 @@ _SERVICE_WAIT_S = 8.0
 class Episodes(Struct, frozen=True):
     """Each method returns the steps of an episode.
 
-    `patience_s` bounds a wait for the cluster. `power_failures` has the items that lose power, by kind.
+    `patience_s` bounds a wait for the cluster. `power_failures` has the items that lose power, by kind, and
+    `data_losses` those of `wipe` and `damage`.
     """
 
     situation: Situation
     random: Random
     patience_s: float
     power_failures: Mapping[str, str]
+    data_losses: Sequence[str] = ()
 
     def draw(self, profile: str, aim: Aim | None) -> Scenario:
         """Return an episode of the profile. Those for crash points need an aim."""
@@ -77,11 +79,26 @@ class Episodes(Struct, frozen=True):
     def _nest(self) -> list[str]:
         """Hold one node, so that requests hang there, while another crashes and forgets them."""
         random, situation = self.random, self.situation
+        if self.data_losses and situation.can_fail_over and "kill" in situation.faults and random.random() < 2 / 3:
+            return self._forget()
         held, crashed = random.sample(self._list_roles()[:3], 2)
         hold, crash = (random.choice(situation.select(*names)) for names in (HOLDING_FAULTS, CRASHING_FAULTS))
         first, second = random.sample([hold, crash], 2)
         steps = [f"start {hold} on {held}", f"start {crash} on {crashed}", f"stop {first}", f"stop {second}"]
         return [self._wait(0.5), *(text for step in steps for text in (step, self._wait(0.05, 0.3, 1.2)))]
+
+    def _forget(self) -> list[str]:
+        """Let a node lose updates that only a bare majority has, and offer it a majority of nodes that lack them."""
+        first, *others = self._list_roles()
+        forgetful, *others = self.random.sample(others, len(others))
+        stale, informed = others[: len(others) - len(others) // 2], [first, *others[len(others) - len(others) // 2 :]]
+        loss = self.random.choice(self.data_losses)
+        hold = self.situation.select(*HOLDING_FAULTS)[0]  # a paused node would find the updates in its sockets
+        return [
+            *(self._wait(0.3), f"start {hold} on {', '.join(stale)}", str(WaitForUpdate(self.patience_s))),
+            *(self._wait(0.3, 1), f"start kill on {', '.join(informed)}", f"start {loss} on {forgetful}"),
+            *(f"stop {hold}", self._wait(2, 4), "stop kill", f"stop {loss.partition(':')[0]}"),
+        ]
 
     # -- crash points
 

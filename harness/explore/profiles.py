@@ -32,6 +32,7 @@ PROFILES: Final = {
 
 HOLDING_FAULTS: Final = ("partition", "pause")
 CRASHING_FAULTS: Final = ("kill", "restart")
+DATA_FAULTS: Final = ("wipe", "damage")
 
 LOAD_CLIENTS: Final = 20
 LOAD_OPERATIONS: Final = 100_000
@@ -47,7 +48,10 @@ STRESS_SHARE: Final = 0.75
 
 _MIN_NODES_FOR_FAILOVER = 3
 
-_PARTS: Final = {"restart": {"kill"}, "disk": {"kill"}, "events": {"kill", "disk", "packets", *HOLDING_FAULTS}}
+_PARTS: Final = {
+    **{fault: {"kill"} for fault in ("restart", "disk", "shutdown", *DATA_FAULTS)},
+    "events": {"kill", "disk", "packets", *HOLDING_FAULTS},
+}
 """The faults that consist of others. For example, a power failure is also a kill."""
 
 
@@ -107,12 +111,12 @@ def _list_needs(profile: str) -> Iterator[Sequence[str]]:
 
 def list_episode_faults(profile: str) -> Sequence[str]:
     """Return the faults that a run of a profile other than `LOAD` and `MIX` may inject."""
-    return (*HOLDING_FAULTS, *CRASHING_FAULTS, *(() if profile in (ELECTIONS, NESTED) else ("disk",)))
+    return (*HOLDING_FAULTS, *CRASHING_FAULTS, *{ELECTIONS: (), NESTED: DATA_FAULTS}.get(profile, ("disk",)))
 
 
-def list_excluded_faults(names: Collection[str]) -> set[str]:
-    """Return the names, and the faults that include one of them."""
-    return {*names, *(fault for fault, parts in _PARTS.items() if not parts.isdisjoint(names))}
+def list_excluded_faults(names: Collection[str], custom: Collection[str] = ()) -> set[str]:
+    """Return the names, and the built-in faults that include one of them."""
+    return {*names, *(fault for fault, parts in _PARTS.items() if fault not in custom and not parts.isdisjoint(names))}
 
 
 def list_requested(exploration: Exploration) -> list[str]:

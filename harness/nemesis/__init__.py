@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import custom_fault_type
+from splitbrain.harness.nemesis.faults.data import DamageFault, WipeFault
 from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.events import EventFault
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.faults.packets import PacketsFault
 from splitbrain.harness.nemesis.faults.partition import ClientsFault, PartitionFault
-from splitbrain.harness.nemesis.faults.process import KillFault, PauseFault, RestartFault
+from splitbrain.harness.nemesis.faults.process import KillFault, PauseFault, RestartFault, ShutdownFault
 from splitbrain.harness.nemesis.faults.resources import MemoryFault, SlowFault
 from splitbrain.harness.nemesis.faults.transfer import TransferFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
@@ -32,13 +33,22 @@ _FAULT_CLASSES = (
     EventFault,
     UpgradeFault,
     MembershipFault,
+    ShutdownFault,
+    WipeFault,
+    DamageFault,
 )
 FAULTS: Mapping[str, type[Fault]] = {fault.name: fault for fault in _FAULT_CLASSES}
 
+UNRESERVED_FAULTS = (ShutdownFault.name, WipeFault.name, DamageFault.name)
+"""Adapters could define custom faults with these names before they were built in, and such a fault takes precedence.
 
-def fault_type(name: str) -> type[Fault]:
-    """Return the class of the fault with this name. Any name that is not built in is that of a custom fault."""
-    return FAULTS.get(name) or custom_fault_type(name)
+The built-in classes accept its requests and injections too, so that a stored run can be read without its adapter.
+"""
+
+
+def fault_type(name: str, custom: Collection[str] | None = None) -> type[Fault]:
+    """Return the class of the fault with this name. It is a custom fault if it is in `custom`, or is not built in."""
+    return custom_fault_type(name) if name in (custom or ()) or name not in FAULTS else FAULTS[name]
 
 
 def sort_fault_names(names: Iterable[str]) -> list[str]:

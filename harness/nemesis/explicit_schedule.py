@@ -131,7 +131,7 @@ def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[s
             if window.fault not in unknown_names:
                 problems.append(f"{where}: unknown fault; choose from {', '.join(known_names)}")
             unknown_names.add(window.fault)
-        elif problem := fault_type(window.fault).find_problem(window.asked):
+        elif problem := fault_type(window.fault, custom).find_problem(window.asked):
             problems.append(f"{where}: {problem}")
         if not 0 <= window.overtime_ns <= _MAX_OVERTIME_NS:
             problems.append(f"{where}: overtime_ns must be from 0 to {_MAX_OVERTIME_NS}")

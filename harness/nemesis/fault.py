@@ -51,6 +51,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """The evidence that proves it, in a few words."""
     unproved_hint: ClassVar[str] = ""
     """A likely reason why there is no evidence at all."""
+    skipped_hint: ClassVar[str] = ""
+    """A likely reason why it never took place."""
     may_break: ClassVar[str] = "nothing outside the node"
     """What else on the machine the fault may harm."""
     capability: ClassVar[Capability]
@@ -83,6 +85,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """Whether the fault is injected after a certain trace event, which may never occur, instead of periodically."""
     needs_majority: ClassVar[bool] = False
     """Whether applying and undoing the fault need a working majority. Evidence then uses the status of all nodes."""
+    loses_data: ClassVar[bool] = False
+    """Whether its nodes lose data for good. Such a fault waits until the nodes of the previous one have recovered."""
     is_undone_in_background: ClassVar[bool] = False
     """Whether other faults may delay the undo, so that the nemesis must not wait for it."""
     needs_ready_nodes: ClassVar[bool] = False

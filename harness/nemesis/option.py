@@ -11,7 +11,7 @@ from itertools import combinations
 import msgspec
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
+from splitbrain.harness.nemesis import FAULTS, UNRESERVED_FAULTS, fault_type, sort_fault_names
 from splitbrain.harness.nemesis.fault import AT, NODES, ON, TRIGGERS, Fault
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.nemesis.units import format_number
@@ -73,7 +73,7 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
 def list_adapter_faults(system: type[System]) -> list[str]:
     """Return the names of the faults that only this adapter has. Raises `UsageError` if one is invalid or taken."""
     names = list(list_custom_faults(system))
-    if taken := [name for name in names if name in FAULTS or name in (ALL, NONE)]:
+    if taken := [name for name in names if name in (*FAULTS, ALL, NONE) and name not in UNRESERVED_FAULTS]:
         raise UsageError(f"--system {system.name}: `faults`: the name {taken[0]} is built in; choose another")
     return names
 
@@ -120,6 +120,11 @@ def parse_nemesis(text: str, interval_s: float, custom: Collection[str] | None =
     if problems:
         raise UsageError("; ".join(problems))
     return tuple(specs)
+
+
+def parse_single_fault(item: str, interval_s: float, custom: Collection[str] | None) -> tuple[NemesisSpec, ...]:
+    """Do what `parse_nemesis` does, where one fault is expected. There, `explore` can only be a custom fault."""
+    return parse_nemesis(item, interval_s, [EXPLORE] if custom is None and is_exploring(item) else custom)
 
 
 def is_exploring(text: str | None) -> bool:
@@ -191,21 +196,22 @@ def _parse_item(item: str, interval_s: float, custom: Collection[str] | None) ->
     if name == ALL:
         return _parse_all(words, interval_s, custom or ())
     if name == EXPLORE and name not in (custom or ()):
-        return _parse_all([word for word in words if _INTERVAL in word], interval_s, custom or ())
+        more = dict.fromkeys([*(custom or ()), *UNRESERVED_FAULTS])  # see `definition` for those that destroy data
+        return _parse_all([word for word in words if _INTERVAL in word], interval_s, more)
     if name.startswith("-"):
         raise UsageError(f"--nemesis {item}: a fault can be excluded only from {EXPLORE}, as in {EXPLORE},{item}")
     if not is_known_fault(name, custom):
         raise UsageError(f"--nemesis {name}: unknown fault; {_list_choices(custom)}")
     lasting = _LASTING in words
     try:
-        options = _parse_options(fault_type(name), [word for word in words if word != _LASTING])
+        options = _parse_options(fault_type(name, custom), [word for word in words if word != _LASTING])
     except ValueError as error:
         raise UsageError(f"--nemesis {item}: {error}") from error
     interval = options.pop(_INTERVAL, interval_s)
     assert isinstance(interval, float | int)
     if lasting and (key := next((key for key in TRIGGERS if key in options), None)):
         raise UsageError(f"--nemesis {item}: a {_LASTING} fault begins at the end of the run, so it cannot have {key}=")
-    if lasting and not fault_type(name).is_tolerable(options):
+    if lasting and not fault_type(name, custom).is_tolerable(options):
         examples = "such as kill:leader, pause:minority or packets:delay=50ms"
         raise UsageError(f"--nemesis {item}: only faults that any cluster must tolerate can be {_LASTING}, {examples}")
     return [NemesisSpec(name, options, float(interval), lasting=lasting)]

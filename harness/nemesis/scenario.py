@@ -25,7 +25,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import AT, ON, Fault
-from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_nemesis
+from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nemesis.units import format_number, time_ms
 
@@ -235,7 +235,7 @@ def _split_roles(text: str) -> Roles:
 
 def _parse_start(item: str, roles: Roles, custom: Collection[str] | None) -> Start:
     """Parse a step that starts `item`, which is one fault in the syntax of `--nemesis`."""
-    specs = parse_nemesis(item, _UNUSED_INTERVAL_S, custom)
+    specs = parse_single_fault(item, _UNUSED_INTERVAL_S, custom)
     if len(specs) != 1 or not specs[0].named:
         raise ValueError("name exactly one fault; `splitbrain nemesis` lists them with their options")
     spec, fault = specs[0], fault_type(specs[0].name)

@@ -66,6 +66,7 @@ def select_possible_faults(
     obstacles: Mapping[str, str] = MappingProxyType({}),
     has_trace: bool = True,
     layered: Collection[Capability] = (),
+    custom: Collection[str] = (),
 ) -> tuple[tuple[RecurringFault, ...], dict[str, str]]:
     """Return the faults that an environment supports, and the reason for each skipped fault or kind.
 
@@ -73,6 +74,7 @@ def select_possible_faults(
     Raises `UsageError` if the user named a fault that is not possible. Faults selected by `all` get a higher `rarity`.
     Without `has_trace`, triggered faults are not possible; without `has_leader`, neither are options that refer to a
     leader. `layered` has the capabilities that a layer provides, which cannot react in time for a triggered fault.
+    `custom` names the adapter's custom faults.
     """
     faults: list[RecurringFault] = []
     skipped: dict[str, str] = {}
@@ -85,7 +87,7 @@ def select_possible_faults(
         if ON in spec.given and (Capability.LOGS in obstacles or Capability.LOGS not in capabilities):
             reason = obstacles.get(Capability.LOGS, "the simulated Raft writes no logs; use the fault `events` there")
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
-        needed = _required_capabilities(spec)
+        needed = _required_capabilities(spec, custom)
         usable = set(capabilities).difference(layered if fault_type(spec.name).is_triggered else ())
         lacking = {
             kind: obstacles.get(capability, f"{environment} lacks {capability} here")
@@ -105,7 +107,7 @@ def select_possible_faults(
             periodic = sum(fault.is_in_all and not fault.is_triggered for fault in FAULTS.values())
             rarity = 1.0 if spec.named or spec.is_drawn else max(1.0, periodic / _MAX_FULL_RATE_FAULTS)
             fault = RecurringFault(
-                fault_type(spec.name), spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
+                fault_type(spec.name, custom), spec.given, spec.interval_s, rarity, kinds, has_leader, spec.lasting
             )
             faults.append(fault)
     return tuple(faults), skipped
@@ -120,13 +122,13 @@ def _format_label(name: str, kind: str) -> str:
     return f"{name}:{kind}" if kind else name
 
 
-def _required_capabilities(spec: NemesisSpec) -> Mapping[str, Capability]:
+def _required_capabilities(spec: NemesisSpec, custom: Collection[str]) -> Mapping[str, Capability]:
     """Return the capability needed by each kind that the spec allows.
 
     If the spec combines its kind with a parameter of another kind, that other kind is included.
     """
     requested_kind = spec.given.get("kind")
-    needed = fault_type(spec.name).capabilities()
+    needed = fault_type(spec.name, custom).capabilities()
     return {
         kind: capability for kind, capability in needed.items() if requested_kind in (None, kind) or kind in spec.given
     }

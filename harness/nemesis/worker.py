@@ -7,7 +7,7 @@ history.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 
 from msgspec.structs import replace
 
@@ -38,7 +38,15 @@ _PENDING_UNDO_TIMEOUT_S = 10.0
 class Nemesis:
     """Executes nemesis operations. An operation completes with an error if its fault cannot be applied or undone."""
 
-    def __init__(self, runtime: Runtime, controller: FaultController, record: Callable[[Event], None]) -> None:
+    def __init__(
+        self,
+        runtime: Runtime,
+        controller: FaultController,
+        record: Callable[[Event], None],
+        custom: Collection[str] = (),
+    ) -> None:
+        """`custom` names the adapter's custom faults."""
+        self._custom = custom
         self._runtime = runtime
         self._controller = controller
         self._record = record
@@ -68,13 +76,11 @@ class Nemesis:
 
         If an earlier fault of this type is only lifted, wait for all pending undos, and skip this one on a timeout.
         """
-        limit_s = _PENDING_UNDO_TIMEOUT_S if fault_type(name).needs_majority else _POLL_S
+        kind = fault_type(name, self._custom)
+        limit_s = _PENDING_UNDO_TIMEOUT_S if kind.needs_majority else _POLL_S
         if name in self._pending_undos and (remains := await self.settle(limit_s)):
             return Completion("info", value=Skipped(asked, remains))
-        fault, recorded = (
-            fault_type(name).from_request(asked),
-            None if resolved is None else fault_type(name).decode_injection(resolved),
-        )
+        fault, recorded = kind.from_request(asked), None if resolved is None else kind.decode_injection(resolved)
 
         async def begin(announce: Announce) -> FaultOutcome:
             outcome = await self._controller.begin(fault, recorded, announce, trigger)

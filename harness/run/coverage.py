@@ -9,6 +9,7 @@ from splitbrain.harness.checks.exercised import list_warnings
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.explore.profiles import ELECTIONS, MIX
+from splitbrain.harness.nemesis.faults.process import KILLED_AFTER_S
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
 
@@ -28,6 +29,12 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         has_explored=results.profile is not UNSET,
         points=None if results.points is UNSET else results.points,
     )
+    if late := _list_late_nodes(results):
+        advice = "if it needs longer, raise the limit, as in shutdown:timeout=30s"
+        warnings["shutdown"] = f"{', '.join(late)} did not exit in time after SIGTERM, and was killed; {advice}"
+    if observations.absent:
+        logs = ", ".join(f"{node}/node.log" for node in observations.absent)
+        warnings["damage"] = f"{', '.join(observations.absent)} did not recover from the loss of data; see {logs}"
     is_cut_short = observations.failure is not None or observations.ended_early_ns is not None
     return replace(
         results,
@@ -35,3 +42,9 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         expects_failover=expects_failover,
         warnings={} if is_cut_short else warnings,
     )
+
+
+def _list_late_nodes(results: Results) -> list[str]:
+    """Return the nodes that a `shutdown` had to kill."""
+    timeouts = [(row.evidence or {}).get(KILLED_AFTER_S) for row in results.faults]
+    return sorted({node for nodes in timeouts if isinstance(nodes, dict) for node in nodes})

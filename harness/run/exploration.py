@@ -60,8 +60,8 @@ class ExplorationSession(ScenarioSession):
             patience_s = round(2 + 2 * (self.control.observations.began_ns or 0) / 1e9, 1)
         self._aim = aim = self._choose_aim() if self._profile in profiles.POINT_PROFILES else None
         random = self._random if aim is None else Random(aim.draw)
-        steps = Episodes(self._situation, random, patience_s, self._power_failures).draw(self._profile, aim)
-        return Script(parse_scenario(steps), aim.skipped if aim else ())
+        episodes = Episodes(self._situation, random, patience_s, self._power_failures, self._data_losses)
+        return Script(parse_scenario(episodes.draw(self._profile, aim)), aim.skipped if aim else ())
 
     def _choose_aim(self) -> Aim:
         crashes = [crash for crash in CRASHES if crash == KILL or crash in self._power_failures]
@@ -123,6 +123,16 @@ class ExplorationSession(ScenarioSession):
         model = {key: value for given in named for key, value in given.items() if key == MODEL}
         items = {kind: format_fault(DiskFault.name, {"kind": kind, **model}) for kind in kinds}
         return items if DiskFault.name in self._situation.faults else {}
+
+    @property
+    def _data_losses(self) -> list[str]:
+        """The items of `wipe` and `damage`, with the user's options but a target. None while a node is left damaged."""
+        possible = () if self.environment.damaged.absent else self._situation.select(*profiles.DATA_FAULTS)
+        return [
+            format_fault(spec.name, {key: value for key, value in spec.given.items() if key != "target"})
+            for spec in self.test.as_requested.nemesis
+            if spec.name in possible and not self.environment.damaged.unverified
+        ]
 
     @property
     def _activity(self) -> str:

@@ -16,6 +16,8 @@ from splitbrain.harness.nemesis.selection import (
     select_possible_faults,
 )
 from splitbrain.harness.systems.base import System, is_simulated_program
+from splitbrain.harness.systems.faults import list_custom_faults
+from splitbrain.harness.systems.support import changes_singly, find_lacking
 from splitbrain.harness.test import Test
 
 
@@ -39,14 +41,22 @@ def select_run_faults(
         for name in test.optional_faults or ()
         if (reason := omitted.get(name) or obstacles.get(fault_type(name).capability))
     }
+    lacking = missing_capabilities(system, test.clock, layers) & find_lacking(system)
+    if Capability.MEMBERSHIP in lacking:
+        hints[Capability.MEMBERSHIP] = "the adapter has no `add_member` and `remove_member`"
+    elif changes_singly(system):
+        hints["membership:swap"] = "it needs `change_members`, which changes several members at once"
+    if Capability.TRANSFER in lacking:
+        hints[Capability.TRANSFER] = "the adapter has no `transfer`"
     faults, skipped = select_possible_faults(
         [spec for spec in test.nemesis if spec.name not in optional],
-        capabilities - missing_capabilities(system, test.clock, layers),
+        capabilities - lacking,
         f"{system.name} on {environment}" if system.lacks else environment,
         system.has_leader,
         {**hints, **obstacles},
         system.has_raft_traces and not is_simulated_program(system, environment),
         layer_capabilities(layers),
+        list_custom_faults(system),
     )
     alternates = system.has_leader and system.followers_may_read and len(test.nodes) > 2
     return [replace(fault, alternates=alternates) for fault in faults], {**optional, **skipped}

@@ -65,14 +65,16 @@ async def _describe_stray_listener(environment: Environment, node: Node, listene
 
 async def describe_external_kills(environment: Environment) -> str | None:
     """Describe the nodes that were killed by a signal from outside the harness. Return None if there are none."""
-    endings = await environment.on_all(environment.nodes, environment.unexpected_exits)
+    endings = await environment.on_all(environment.nodes, environment.excuses.list_unexcused_exits)
     signals = {
         node: ending.signal for node, node_endings in endings.items() for ending in node_endings if ending.is_foreign
     }
     if not signals:
         return None
     description = ", ".join(f"{node} was ended by {name}" for node, name in signals.items())
-    return f"{description}, which the harness did not send: perhaps the machine ran out of memory"
+    causes = ["perhaps the machine ran out of memory"] if "SIGKILL" in signals.values() else []
+    hint = "; ".join([*causes, "a custom fault should use node.stop() or node.kill(), or set `may_crash`"])
+    return f"{description}, which the harness did not send: {hint}"
 
 
 class StatusSample(msgspec.Struct, frozen=True):

@@ -56,6 +56,7 @@ from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.checks import list_checks
 from splitbrain.harness.systems.client import Client, is_answer
 from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.systems.program import SystemVersion, find_programs
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
@@ -244,16 +245,19 @@ class Session:
             deadline_ns = self._deadline_ns(test.recovery_limit_s)
             self.observations.unserved_under_lasting_faults = await self._request_all_keys(driver, deadline_ns)
             self.observations.lacked_members_under_lasting_faults = not self.environment.members.is_complete
+            if self.observations.unserved_under_lasting_faults and self.environment.damaged.nodes:
+                self.observations.recovery_obstacle = "the lasting fault and the damaged nodes may be a majority"
 
     async def _heal(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> Problem | None:
         """End all faults. Return the problem if the cluster does not get all of its members back in time.
 
-        Raises the environment's failure instead if a membership change had one. Also marks faults that were never
-        triggered as skipped, if only `all` selected them.
+        Raises the environment's failure instead if a membership change, or the setup of a node, had one. Also marks
+        faults that were never triggered as skipped, if only `all` selected them.
         """
+        environment = self.environment
         await self._end_faults(driver, faults)
         unfinished = await injector.settle(self.test.recovery_limit_s)
-        if unfinished is not None and (failure := self.environment.members.failure) is not None:
+        if unfinished is not None and (failure := environment.members.failure or environment.damaged.failure):
             raise failure
         self._mark_untriggered_as_skipped([fault for fault in faults if not fault.is_lasting], self.recorder.events())
         return None if unfinished is None else Problem(unfinished, "a change of membership did not end")
@@ -266,6 +270,7 @@ class Session:
         """
         observations, deadline_ns = self.observations, self._deadline_ns(limit_s)
         observations.unrecovered = await cluster.wait_healthy(limit_s)
+        observations.absent = self.environment.damaged.absent
         if (attempts := self._policy.min_final_attempts) is not None:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
             reserve_s = min(attempts * self.test.operation_timeout_s, limit_s)
@@ -273,6 +278,7 @@ class Session:
         observations.unserved = await self._request_all_keys(driver, deadline_ns)
         if not (observations.unrecovered or observations.unserved):
             await self._read_after_convergence(driver)
+        if not (observations.unrecovered or observations.unserved or observations.absent):
             connections = self.environment.admin_connections
             observations.unrecovered = await connections.call_adapter(
                 self.system.probe_after_recovery, connections, limit_s
@@ -338,7 +344,10 @@ class Session:
         """Copy the logs and traces to the run's directory, and record what the check of the logs needs."""
         await self.environment.fetch(self.directory.path)
         self.observations.logs = measure_logs(self.directory.path, self.test.nodes, self.system.logs)
-        self.observations.disk_error_output = self.environment.disk_error_output()
+        errors, excused = self.environment.disk_error_output(), self.environment.excuses.output
+        self.observations.excused_output = {
+            node: [*errors.get(node, ()), *excused.get(node, ())] for node in {*errors, *excused}
+        }
 
     async def _collect_exits(self) -> None:
         """Record the exits of nodes, and the stall limit."""
@@ -404,7 +413,12 @@ class Session:
         if (points := self.environment.points) is not None:
             self.observations.points = await points.count(self.test.nodes)
         self.observations.stray_data = await self.environment.describe_stray_data()
-        self.observations.recovery_obstacle = await self.environment.find_recovery_obstacle()
+        self.observations.recovery_obstacle = (
+            await self.environment.find_recovery_obstacle()
+            or self.environment.damaged.find_obstacle()
+            or self.environment.members.find_obstacle()
+            or self.observations.recovery_obstacle
+        )
         for worker in workers:  # before teardown, since a client may contact its node when it closes
             worker.close()
         self.observations.blocking = await self.environment.call_adapter(self.system.finish)
@@ -539,7 +553,7 @@ class Session:
     def _create_nemesis(self, cluster: Cluster) -> tuple[FaultController, Nemesis]:
         targets = Random(f"{self.test.seed}/targets")
         controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
-        return controller, Nemesis(self.environment, controller, self.recorder.record)
+        return controller, Nemesis(self.environment, controller, self.recorder.record, list_custom_faults(self.system))
 
     def _create_driver(self, workers: Sequence[Worker], injector: Nemesis | None = None) -> Driver:
         """Return a driver that passes client operations to the workers, and nemesis operations to the injector."""

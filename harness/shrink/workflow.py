@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition import fix_tuning, with_schedule
 from splitbrain.harness.environments import AUTO
+from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
@@ -78,7 +79,8 @@ def _uses_simulator(recorded: Test, request: Request) -> bool:
     if request.environment is not None:
         return request.environment == SimEnvironment.name
     is_built_in = request.system in (None, recorded.system) and can_simulate(recorded.system)
-    return (is_built_in and not recorded.needs_points) or recorded.environment == SimEnvironment.name
+    needs_files = recorded.needs_points or recorded.needs(Capability.DATA)
+    return (is_built_in and not needs_files) or recorded.environment == SimEnvironment.name
 
 
 def _confirm_test(artefact: Artefact, request: Request) -> Test:

@@ -23,6 +23,7 @@ from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.client import Client, Definite, Indefinite
 from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND, FormError
 from splitbrain.harness.systems.commands import find_configured_paths
+from splitbrain.harness.systems.support import find_lacking
 from splitbrain.harness.systems.timeouts import describe_setting
 
 T = TypeVar("T")
@@ -158,7 +159,7 @@ async def check_kill(fixture: Fixture) -> str:
     The data is checked only if `read back` has passed. The fixture's clients are closed.
     """
     environment, node = fixture.environment, fixture.test.nodes[-1]
-    _require_capability(fixture, Capability.KILL)
+    require_capability(fixture, Capability.KILL)
     port_use = await environment.find_port_use(node)
     if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
         raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
@@ -166,19 +167,19 @@ async def check_kill(fixture: Fixture) -> str:
     if survivors := _format_listeners(await _find_listeners(fixture, node)):
         raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
     await environment.start(node)
-    await _require_recovery(fixture, f"{node} was killed and restarted")
+    await require_recovery(fixture, f"{node} was killed and restarted")
     fixture.close()  # the connections to the killed node are broken
     if fixture.last_written is None:
         return f"{node} was killed and restarted"
     key, value = fixture.last_written
-    actual = without_version(await _retry_until_served(fixture, lambda: fixture.call(node, "read", key)))
+    actual = without_version(await retry_until_served(fixture, lambda: fixture.call(node, "read", key)))
     if actual != value:
         loss = f"after {node} was killed and restarted, `read` returned {short_repr(actual)} instead of {value}"
         raise StepFailed(f"{loss}; store data in `node.data`, and write it before replying")
     return f"{node} was killed and restarted with its data"
 
 
-async def _require_recovery(fixture: Fixture, fault: str) -> None:
+async def require_recovery(fixture: Fixture, fault: str) -> None:
     """Wait until the cluster is healthy, or raise `StepFailed`. `fault` completes "did not recover after ..."."""
     limit_s = fixture.system.recovery_timeout_s
     if problem := await fixture.cluster.wait_healthy(limit_s):
@@ -186,7 +187,7 @@ async def _require_recovery(fixture: Fixture, fault: str) -> None:
         raise StepFailed(f"the cluster did not recover after {fault}: {problem}{'' if problem.endings else hint}")
 
 
-async def _retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_served(fixture: Fixture, attempt: Callable[[], Awaitable[T]]) -> T:
     """Retry a failing attempt for a while: after a fault, nodes that look healthy may still be electing a leader."""
     deadline_ns = fixture.environment.now_ns() + int(fixture.system.recovery_timeout_s * 1e9)
     while fixture.environment.now_ns() < deadline_ns:
@@ -209,10 +210,10 @@ async def check_pause(fixture: Fixture) -> str:
     `read back` step has passed.
     """
     environment = fixture.environment
-    _require_capability(fixture, Capability.PAUSE)
+    require_capability(fixture, Capability.PAUSE)
     nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes
     may_write = not environment.is_formed and fixture.last_written is not None
-    writer = await _retry_until_served(fixture, lambda: _open_writer(fixture)) if may_write else None
+    writer = await retry_until_served(fixture, lambda: _open_writer(fixture)) if may_write else None
     await environment.on_all(nodes, environment.pause)
     try:
         observations = await environment.on_all(nodes, environment.observe)
@@ -229,7 +230,7 @@ async def check_pause(fixture: Fixture) -> str:
             await environment.resume(node)
         if writer is not None:
             writer.close()
-    await _require_recovery(fixture, f"pausing {_join_names(nodes)}")
+    await require_recovery(fixture, f"pausing {_join_names(nodes)}")
     return f"{_join_names(nodes)} stopped and resumed"
 
 
@@ -258,9 +259,9 @@ async def _check_write_while_paused(fixture: Fixture, writer: Client) -> None:
     raise StepFailed(f"`write` returned {short_repr(answer)} while all nodes were paused; do not catch errors")
 
 
-def _require_capability(fixture: Fixture, capability: Capability) -> None:
+def require_capability(fixture: Fixture, capability: Capability) -> None:
     """Raise `StepSkipped` unless both the environment and the system support the capability."""
-    if capability not in fixture.environment.capabilities - fixture.system.lacks:
+    if capability not in fixture.environment.capabilities - find_lacking(fixture.system):
         raise StepSkipped(f"this fault is not supported on {fixture.environment.name}")
 
 
@@ -276,7 +277,7 @@ async def check_data(fixture: Fixture) -> str:
         await check_data_directory(fixture)
     for node in environment.nodes:
         if await search.watch(node):
-            _require_capability(fixture, Capability.KILL)
+            require_capability(fixture, Capability.KILL)
             await _restart_and_read(fixture, search, node)
         if (files := await search.find()) is not None:
             is_shared = environment.name == LocalEnvironment.name and not files.paths[0].startswith(
@@ -291,7 +292,7 @@ async def _restart_and_read(fixture: Fixture, search: StrayDataSearch, node: Nod
     await fixture.environment.kill(node)
     await search.watch(node)
     await fixture.environment.start(node)
-    await _require_recovery(fixture, f"{node} was killed and restarted")
+    await require_recovery(fixture, f"{node} was killed and restarted")
     fixture.close()
     workload = fixture.test.new_workload()
     for read in [example for f, example in fixture.examples.items() if f in workload.reads]:

@@ -20,7 +20,7 @@ from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageErro
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.smoke_test import clients, nodes
+from splitbrain.harness.smoke_test import clients, members, nodes
 from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
@@ -56,6 +56,8 @@ class Finding(msgspec.Struct, frozen=True):
 class Step(NamedTuple):
     """A step runs only if the workload uses all client methods in `calls`, and the steps in `needs` passed.
 
+    It is left out unless it `applies` to the adapter.
+
     A step in `needs` that was left out for its own `calls` counts as passed.
     """
 
@@ -63,6 +65,7 @@ class Step(NamedTuple):
     run: Callable[[Fixture], Awaitable[str]]
     needs: Sequence[str] = ()
     calls: frozenset[str] = frozenset()
+    applies: Callable[[System], bool] = lambda system: True
 
 
 STEPS = (
@@ -78,6 +81,8 @@ STEPS = (
     Step("command", nodes.check_command, ("start",)),
     Step("kill", nodes.check_kill, ("command",)),
     Step("pause", nodes.check_pause, ("command",)),
+    Step("transfer", members.check_transfer, ("command",), applies=members.has_transfer),
+    Step("members", members.check_membership, ("command",), applies=members.has_member_methods),
     Step("errors", clients.check_errors, ("start", "read", "write")),
 )
 
@@ -114,7 +119,7 @@ class SmokeTest(Session):
         called = {*WORKLOADS.find(self.test.workload).calls}
         try:
             for step in STEPS:
-                if step.calls <= called:
+                if step.calls <= called and step.applies(self.system):
                     self.current_step = step
                     self.record(await self._run_step(step, fixture))
         finally:

@@ -1,6 +1,6 @@
 """The checks that an adapter declares, and their validation: `checks`, `expected_exits` and `fatal_log_patterns`.
 
-`harness.checks` runs them. `stress_settings` is validated here too.
+`harness.checks` runs them. `stress_settings` and `tolerated_faults` are validated here too.
 """
 
 from __future__ import annotations
@@ -176,6 +176,13 @@ def validate_stress_settings(system: str, stress: object, settings: Mapping[str,
             raise UsageError(f"{where}: {short(repr(name))} is not in `settings`; declare it there too")
         if not (isinstance(values, list | tuple) and values and all(value in settings[name] for value in values)):
             raise UsageError(f"{where}[{name!r}] must list some of {list(settings[name])}, not {short(repr(values))}")
+
+
+def validate_tolerated_faults(system: str, faults: object) -> None:
+    """Raise `UsageError` unless `faults` lists some of those that destroy data."""
+    if not isinstance(faults, list | tuple | set | frozenset) or any(name not in ("wipe", "damage") for name in faults):
+        expected = 'must list "wipe", "damage" or both'
+        raise UsageError(f"--system {system}: tolerated_faults {expected}, not {short(repr(faults))}")
 
 
 class HasCaveats(ABC):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 
 import msgspec
 
@@ -11,6 +11,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
+from splitbrain.harness.systems.damage import PATIENCE_S
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.timeouts import describe_setting
 
@@ -40,13 +41,14 @@ class ClusterObservation(msgspec.Struct, frozen=True):
     """A snapshot of a cluster.
 
     `nodes` has the environment's observation of each node. `statuses` has the reports of the nodes that were asked and
-    answered. `heard` has the links on which a probe arrived.
+    answered. `heard` has the links on which a probe arrived. `members` is `MemberActions.confirmed`.
     """
 
     time_ns: int
     nodes: Mapping[Node, NodeObservation]
     statuses: Mapping[Node, NodeStatus]
     heard: frozenset[Pair] = frozenset()
+    members: frozenset[Node] | None = None
 
     @property
     def leaders(self) -> tuple[Node, ...]:
@@ -108,11 +110,12 @@ class Cluster(msgspec.Struct):
         """
         environment = self.environment
         nodes = await environment.on_all(environment.nodes, environment.observe)
+        members = environment.members.confirmed  # now, because it must not be older than the names of the members
         running = [
             node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
         ]
         statuses = await self.statuses([node for node in running if asked is None or node in asked])
-        return ClusterObservation(environment.now_ns(), nodes, statuses)
+        return ClusterObservation(environment.now_ns(), nodes, statuses, members=members)
 
     async def form(self, limit_s: float, diagnose: Callable[[str], Awaitable[str | None]] | None = None) -> str | None:
         """Join the started nodes into a cluster, and wait until it is healthy. Return the problem, or None on success.
@@ -160,19 +163,35 @@ class Cluster(msgspec.Struct):
         """Wait until the cluster is healthy and every node has caught up with the leader's log.
 
         Returns None on success, or the problem after `limit_s`, or as soon as a node is gone for good. Raises
-        `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault.
+        `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault. Damaged nodes
+        that refuse to work are left out, and noted in `DamageActions.absent`.
         """
         nodes, target_by_term = self.environment.nodes, dict[int, int]()
         deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
         next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
+        damaged, patient_until_ns = self.environment.damaged, self.environment.now_ns() + int(PATIENCE_S * 1e9)
+
+        def find_problem(absent: Collection[Node]) -> str | None:
+            damaged.absent, others = absent, {node: status for node, status in statuses.items() if node not in absent}
+            required = [node for node in nodes if node not in absent]
+            return self.system.problem(required, others) or _find_lagging_nodes(others, target_by_term)
+
         while True:
             statuses = await self.statuses()
-            problem = self.system.problem(nodes, statuses) or _find_lagging_nodes(statuses, target_by_term)
-            if problem is None:
+            if (problem := find_problem(())) is None:
                 return None
+            if (behind := damaged.find_behind(statuses)) and (
+                self.environment.now_ns() >= min(patient_until_ns, deadline_ns)
+                or not await self.environment.is_any_running(behind)
+            ):
+                if (remaining := find_problem(behind) if len(behind) < len(nodes) else problem) is None:
+                    return None
+                damaged.absent, problem = behind, remaining
+                if damaged.find_obstacle() and not await self.environment.is_any_running(behind):
+                    deadline_ns = 0
             if self.environment.now_ns() >= next_look_ns:
                 next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
-                if await self._has_lost_node([node for node in nodes if node not in statuses]):
+                if await self._has_lost_node([node for node in nodes if node not in (*statuses, *damaged.nodes)]):
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
                 return Problem.combine(

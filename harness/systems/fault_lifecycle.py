@@ -1,21 +1,25 @@
-"""Call the methods of an adapter's custom faults, and keep track of the nodes at which each must still be stopped."""
+"""Call the methods of an adapter's custom faults, and keep track of what each must still undo."""
 
 from __future__ import annotations
 
 import asyncio
 import subprocess
 import threading
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 from inspect import iscoroutine, isgenerator
+from typing import Any
 
 import msgspec
 
-from splitbrain.harness.environments.base import Connections, Environment, Node
+from splitbrain.harness.environments.base import Connections, Environment, FaultSupervisor, Node
+from splitbrain.harness.environments.location import attach_control
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
-from splitbrain.harness.systems.faults import Fault, create_custom_faults
+from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.faults import Fault, SkipFault, create_custom_faults, list_custom_faults
 from splitbrain.harness.systems.threads import in_client_thread
 
 _RETRY_S = 0.5
@@ -32,6 +36,13 @@ class _Pending(msgspec.Struct):
     error: str | None = None
 
 
+class _Hold(msgspec.Struct):
+    """A node that `fault` keeps down, or may crash. `mark_started` marks a shutdown as undone in the undo log."""
+
+    fault: str
+    mark_started: Callable[[], None] | None = None
+
+
 class CustomFaultCalls:
     """The custom faults of one run; see `CustomFaultActions`.
 
@@ -39,10 +50,16 @@ class CustomFaultCalls:
     remain free to end that fault.
     """
 
-    def __init__(self, environment: Environment, call: Callable[[str, str, Node], Awaitable[object]]) -> None:
+    def __init__(
+        self, environment: Environment, system: System, call: Callable[[str, str, Node], Awaitable[object]]
+    ) -> None:
         """`call` leads to `FaultMethods.call`."""
+        self.supervisor: FaultSupervisor | None = None
         self._environment = environment
+        self._cluster = Cluster(environment, system)
         self._call = call
+        self._crashing = {name for name, fault in list_custom_faults(system).items() if fault.may_crash is True}
+        self._holds: dict[Node, _Hold] = {}
         self._pending: dict[tuple[str, Node], _Pending] = {}
         self._deadline_ns: int | None = None
         """When to stop retrying. It is set once no further fault may start."""
@@ -51,7 +68,11 @@ class CustomFaultCalls:
         if self._deadline_ns is not None:
             raise EnvironmentFailure("the run is over")
         self._pending[name, node] = _Pending()
-        return await self._call(name, "start", node)
+        if name in self._crashing:
+            await self._hold(name, node)
+        if isinstance(result := await self._call(name, "start", node), SkipFault):
+            await self._end(name, node)
+        return result
 
     def stop(self, name: str, node: Node) -> None:
         if (pending := self._pending.get((name, node))) is not None and not pending.is_stopping:
@@ -81,6 +102,10 @@ class CustomFaultCalls:
     def is_any_active(self) -> bool:
         return bool(self._pending)
 
+    @property
+    def held_nodes(self) -> Collection[Node]:
+        return self._holds.keys()
+
     async def _stop_with_retries(self, name: str, node: Node, pending: _Pending) -> None:
         """Call `stop` until it succeeds or the deadline has passed. Any other fault may be why it fails until then."""
         environment = self._environment
@@ -88,23 +113,88 @@ class CustomFaultCalls:
             while True:
                 try:
                     await self._call(name, "stop", node)
+                    await self._end(name, node)
                 except EnvironmentFailure as failure:
                     pending.error = str(failure)
                 else:
-                    del self._pending[name, node]
                     return
+                if self._deadline_ns is not None:  # `stop` may need the nodes that `start` has stopped
+                    with suppress(EnvironmentFailure):
+                        await environment.on_all(self._list_held(name), environment.start)
                 if self._deadline_ns is not None and environment.now_ns() >= self._deadline_ns:
                     return
                 await environment.sleep(_RETRY_S)
         finally:
             pending.is_stopping = False
 
+    async def _end(self, name: str, node: Node) -> None:
+        """Forget the fault at the node. If that was its last, make all nodes that it holds run again."""
+        if not any(fault == name and other != node for fault, other in self._pending):
+            await self._environment.on_all(self._list_held(name), self._release)
+        del self._pending[name, node]
+
+    # -- the nodes' processes and files
+
+    async def control(self, name: str, node: Node, method: str, *arguments: Any) -> object:  # noqa: ANN401
+        """Carry out `NodeLocation.stop` or the like for the named fault. Raises `EnvironmentFailure`."""
+        environment = self._environment
+        if not any(fault == name for fault, _ in self._pending):
+            raise EnvironmentFailure(f"node.{method}: the fault {name} has ended")
+        if method in ("read_file", "write_file"):
+            return await getattr(environment, method)(node, *arguments)
+        hold = self._holds.get(node)
+        holder = hold.fault if hold else self.supervisor and self.supervisor.find_holder(node)
+        if method == "start":  # another fault will start the node itself
+            return await self._start_node(name, node) if holder in (None, name) else None
+        if holder not in (None, name):
+            raise EnvironmentFailure(f"node.{method}: the fault {holder} controls {node} just now")
+        hold = await self._hold(name, node)
+        if method == "kill":
+            return f"killed {node}" if await environment.kill(node) else None
+        if hold.mark_started is None and self.supervisor is not None:
+            hold.mark_started = self.supervisor.record_shutdown(node)
+        was_running, was_killed = await environment.stop(node, *arguments)
+        if was_killed:
+            environment.say(outcome := f"{node} did not exit within {arguments[0]:g} s of SIGTERM, and was killed")
+            return outcome
+        return f"stopped {node}" if was_running else None
+
+    async def _hold(self, name: str, node: Node) -> _Hold:
+        hold = self._holds.setdefault(node, _Hold(name))
+        if name in self._crashing:
+            await self._environment.excuses.begin(node, name)
+        return hold
+
+    def _list_held(self, name: str) -> list[Node]:
+        return [node for node, hold in self._holds.items() if hold.fault == name]
+
+    async def _start_node(self, name: str, node: Node) -> str | None:
+        was_running = await self._environment.is_running(node)
+        await self._environment.start(node)
+        if (hold := self._holds.get(node)) is not None:
+            if hold.mark_started is not None:
+                hold.mark_started()
+            self._holds[node] = _Hold(name)
+            if name not in self._crashing:
+                del self._holds[node]
+        return None if was_running else f"started {node}"
+
+    async def _release(self, node: Node) -> None:
+        name = self._holds[node].fault
+        if name in self._crashing:
+            if not await self._cluster.statuses([node]):  # it may be about to refuse what `stop` has since repaired
+                await self._environment.kill(node)
+            await self._environment.excuses.end(node, name)
+        await self._start_node(name, node)
+        self._holds.pop(node, None)
+
 
 class FaultMethods:
     """The instances of an adapter's custom faults, whose methods run in threads."""
 
-    def __init__(self, environment: Connections, system: System) -> None:
-        self._environment = environment
+    def __init__(self, environment: Connections, system: System, control: Callable[..., object]) -> None:
+        """`control` leads to `CustomFaultCalls.control`, and blocks its thread."""
+        self._environment, self._control = environment, control
         self._faults = create_custom_faults(system)
         self._starting: set[tuple[str, Node]] = set()
         """The calls of `start` that are still running, even after their timeout. They could undo the work of `stop`."""
@@ -119,6 +209,8 @@ class FaultMethods:
             return None
         self._starting.add(key)
         result = await self._call_in_thread(fault, method, node, on_return=lambda: self._starting.discard(key))
+        if isinstance(result, SkipFault):
+            return SkipFault(short(str(result)))  # the user's own subclass could not be pickled
         if result is None or result is False:
             raise EnvironmentFailure(f"{node}: `start` returned {result}, not evidence that the fault took effect")
         if isinstance(result, subprocess.CompletedProcess) and result.returncode:
@@ -129,7 +221,10 @@ class FaultMethods:
         self, fault: Fault, method: str, node: Node, on_return: Callable[[], None] = lambda: None
     ) -> object:
         """Return the result of a method of the fault. Raises `EnvironmentFailure` if it raises or takes too long."""
-        locations = {name: self._environment.location(name) for name in self._environment.nodes}
+        locations = {
+            name: attach_control(self._environment.location(name), partial(self._control, fault.name, name))
+            for name in self._environment.nodes
+        }
         call: Callable[..., object] = getattr(fault, method)
 
         def run() -> object:
@@ -140,6 +235,8 @@ class FaultMethods:
                     raise TypeError("it must not be a generator")
                 return asyncio.run(result) if iscoroutine(result) else result
             except BaseException as error:
+                if isinstance(error, SkipFault) and method == "start":
+                    return error
                 description = f"{type(error).__name__}: {short(str(error))}{format_error_location(error, type(fault))}"
                 raise EnvironmentFailure(f"{node}: `{method}` raised {description}") from error
             finally:

@@ -23,16 +23,26 @@ FAULT_NAME: Final = r"[A-Za-z][A-Za-z0-9_-]{0,39}"
 """The names that custom faults may have."""
 
 
+class SkipFault(Exception):  # noqa: N818 - it is no error
+    """Raise this in `Fault.start` if the fault is not possible just now, and there is nothing for `stop` to undo.
+
+    The fault is then tried again later, and the run is not inconclusive.
+    """
+
+
 class Fault:
     """A custom fault. List the class, or an instance, in `System.faults`. Each run makes its own instance or copy.
 
-    The methods are called in a thread, once for each node that the fault targets. They may be coroutines.
+    The methods are called in a thread, once for each node that the fault targets. They may be coroutines. They
+    can use `stop`, `kill`, `start`, `read_file` and `write_file` of their nodes.
     """
 
     name: str
     """The name in `--nemesis` and in the history. Defaults to the class name: `flush-cache` for `FlushCache`."""
     timeout_s: float = 30.0
     """How long one call of `start` or `stop` may take."""
+    may_crash: bool = False
+    """Whether a target node may crash, or refuse to start, while the fault is active. It is started afterwards."""
     system: System
     """The adapter of the run, for example to read its `tuning`."""
 

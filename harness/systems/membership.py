@@ -7,15 +7,27 @@ second.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from inspect import iscoroutine, iscoroutinefunction
+from typing import TYPE_CHECKING
 
-from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.environments.base import Connections, Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.escape import short
+from splitbrain.harness.systems.base import System, format_error_location
+from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.support import ADD, REMOVE, changes_singly
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
 
 _CHANGE_TIMEOUT_S = 4.0
 _TRANSFER_TIMEOUT_S = 1.0
 _RETRY_DELAY_S = 0.1
+_CALL_DELAY_S = 0.25
+_MAX_WAITS_FOR_LATE_CALLS = 2
+_EXCUSE = "removed"
 
 
 def member_node(member: str) -> Node:
@@ -27,6 +39,11 @@ def next_member_name(member: str) -> str:
     """Return the name of the next member at the same node."""
     node, _, number = member.partition("/")
     return f"{node}/{int(number or 1) + 1}"
+
+
+def create_members(environment: Environment, system: System) -> Members:
+    """Return the members of a cluster, which are changed with the methods that the adapter has."""
+    return (SingleMembers if changes_singly(system) else Members)(environment, system)
 
 
 class Members:
@@ -57,6 +74,17 @@ class Members:
         # Mark the node first, or a triggered fault that ends meanwhile would restart the old member without its data.
         self._vacant.add(node)
         await self._environment.wipe(node)
+        await self._environment.damaged.forget(node)
+
+    @property
+    def confirmed(self) -> frozenset[Node] | None:
+        return None  # the leader reports the members
+
+    def find_unfinished_change(self) -> str | None:
+        return None
+
+    def find_obstacle(self) -> str | None:
+        return None
 
     @property
     def is_complete(self) -> bool:
@@ -67,11 +95,10 @@ class Members:
         """Return whether the node's member has been destroyed and has no replacement yet."""
         return node in self._vacant
 
-    async def transfer(self, node: Node) -> bool:
-        """Ask the leader to transfer leadership to the node's member, and return whether it agreed."""
-        name, _ = self._environment.member(node)
+    async def transfer(self, node: Node) -> str | None:
+        name = self._environment.member(node)[0] if self.confirmed is None else node
         connections = self._environment.admin_connections
-        return await connections.call_adapter(self._system.transfer, connections, name, _TRANSFER_TIMEOUT_S)
+        return await connections.call_adapter(_call_transfer, self._system, connections, name)
 
     async def _run_steps(self) -> None:
         """Apply the pending membership steps in order, retrying each until it succeeds or is replaced."""
@@ -105,3 +132,180 @@ class Members:
             self.failure = failure
             return False
         return True
+
+
+class SingleMembers(Members):
+    """Members that `add_member` and `remove_member` change, one at a time. Every step that was requested is completed.
+
+    A call that fails or times out may still take effect, so it is repeated until it succeeds, before any other.
+    """
+
+    def __init__(self, environment: Environment, system: System) -> None:
+        super().__init__(environment, system)
+        self._cluster = Cluster(environment, system)
+        self._removed: set[Node] = set()
+        """The vacant nodes that are certainly not in the cluster's configuration."""
+        self._waiting_for: str | None = None
+        self._has_joined = self._has_late_call = False
+        self.call_error: str | None = None
+        """How the last call of the adapter has failed; None if it has succeeded."""
+        self.repeats_calls = False
+        """Whether to make each call twice, which tests that it can be repeated."""
+
+    def change(self, *steps: Collection[Node]) -> None:
+        super().change(*self._steps, *steps)
+
+    async def end(self, node: Node) -> None:
+        self._vacant.add(node)
+        await self._environment.clear(node)  # the member keeps its name until it has been removed
+
+    @property
+    def confirmed(self) -> frozenset[Node]:
+        return frozenset(self._environment.nodes) - self._vacant
+
+    def find_unfinished_change(self) -> str | None:
+        return None if self.is_complete else self.call_error or self._waiting_for or "a member is being replaced"
+
+    def find_obstacle(self) -> str | None:
+        if self._has_late_call:
+            return "a call of `add_member` or `remove_member` never returned, and may have undone a later one"
+        if not self.is_complete and (self.call_error or not self._has_joined):
+            return f"the adapter could not change the members: {self.find_unfinished_change()}"
+        return None
+
+    async def _try_change(self, nodes: Collection[Node]) -> bool:
+        self.failure = None
+        try:
+            for node in self._environment.nodes:
+                if node not in self._removed and (node in self._vacant or node not in nodes):
+                    await self._remove(node)
+                if node in self._removed and node in nodes and not await self._add(node):
+                    return False
+        except EnvironmentFailure as failure:
+            self.failure = failure
+            return False
+        return True
+
+    async def _remove(self, node: Node) -> None:
+        environment = self._environment
+        await environment.excuses.begin(node, _EXCUSE)
+        while not await self._call(REMOVE, node) or await self._is_listed(node):
+            await environment.sleep(_CALL_DELAY_S)
+        await super().end(node)
+        await environment.excuses.end(node, _EXCUSE)
+        self._removed.add(node)
+
+    async def _add(self, node: Node) -> bool:
+        """Start a new member, and return whether it has joined.
+
+        One that exits is removed and replaced by yet another. Its data may be unusable, and it may have voted already.
+        """
+        environment = self._environment
+        await environment.clear(node)  # of what an earlier attempt has left
+        await environment.prepare(node)
+        self._removed.remove(node)
+        is_added = False
+        while self._system.add_before_start and not (is_added := await self._call(ADD, node)):
+            await environment.sleep(_CALL_DELAY_S)
+        await environment.start(node)
+        while await environment.is_running(node):
+            is_added = is_added or await self._call(ADD, node)
+            if is_added and await self._is_ready(node):
+                self._vacant.remove(node)
+                self._has_joined, self._waiting_for = True, None
+                return True
+            await environment.sleep(_CALL_DELAY_S)
+        last_line = short(await environment.last_log_line(node) or "nothing", 500)
+        self._waiting_for = f"the new member on {node} exited, and last printed: {last_line}"
+        return False
+
+    async def _is_ready(self, node: Node) -> bool:
+        status = (await self._cluster.statuses([node])).get(node)
+        if status is None or (self._system.has_leader and status.leader is None):
+            self._waiting_for = self._waiting_for or f"the new member on {node} is not ready, or knows no leader"
+            return False
+        return await self._is_listed(node) is not False
+
+    async def _is_listed(self, node: Node) -> bool | None:
+        """Return whether the leader reports the node as a member; None if no leader reports any."""
+        leading = [status for status in (await self._cluster.statuses()).values() if status.leads and status.members]
+        if not leading:
+            return None
+        members = max(leading, key=lambda status: status.term or 0).members
+        if (is_listed := node in members) == (node not in self._vacant):
+            self._waiting_for = f"the leader still reports the members {short(', '.join(map(str, members)))}"
+        return is_listed
+
+    async def _call(self, method: str, node: Node) -> bool:
+        """Call one of the adapter's two methods, and return whether it has succeeded."""
+        connections, system = self._environment.admin_connections, self._system
+        for _ in range(1 + self.repeats_calls):
+            self.call_error = await connections.call_adapter(_call_member_method, system, connections, method, node)
+            if self.call_error is not None:
+                return False
+        self._has_late_call |= not await connections.call_adapter(_wait_for_late_calls, system)
+        return True
+
+
+# -- code that runs where the adapter does. Simulated runs of the built-in Raft need neither threads nor asyncio.
+
+
+async def _call_transfer(system: System, connections: Connections, member: str) -> str | None:
+    """Call `transfer`, and return what it did instead of returning True."""
+    call = partial(system.transfer, connections, member, _TRANSFER_TIMEOUT_S)
+    try:
+        if iscoroutinefunction(system.transfer):
+            result: object = await call()
+        else:
+            from splitbrain.harness.systems.threads import in_client_thread
+
+            returned: object = await in_client_thread(call, 2 * _TRANSFER_TIMEOUT_S)
+            result = await returned if iscoroutine(returned) else returned
+    except Exception as error:  # noqa: BLE001 - whatever the reason, the leader has not agreed
+        return f"`transfer` raised {_describe_error(error, system)}"
+    return None if result else f"`transfer` returned {short(repr(result))}"
+
+
+async def _call_member_method(system: System, connections: Connections, method: str, node: Node) -> str | None:
+    """Call `add_member` or `remove_member` in a thread. Return how it failed, or None if it has succeeded."""
+    import asyncio
+
+    from splitbrain.harness.systems.threads import ClientThread
+
+    function: Callable[..., object] = getattr(system, method)
+    arguments = connections.location(node), [connections.location(name) for name in connections.nodes]
+
+    def run() -> str | None:
+        try:
+            result = function(*arguments)
+            result = asyncio.run(result) if iscoroutine(result) else result
+        except BaseException as error:  # noqa: BLE001 - the call is repeated
+            return f"`{method}` of {node} raised {_describe_error(error, system)}"
+        return f"`{method}` of {node} returned False" if result is False else None
+
+    thread = ClientThread()
+    call: Future[str | None] = thread.submit(run)
+    thread.end()
+    if (await asyncio.wait([asyncio.wrap_future(call)], timeout=system.member_timeout_s))[0]:
+        return call.result()
+    _list_late_calls(system).append(call)
+    return f"`{method}` of {node} did not return within {system.member_timeout_s:g} s, the adapter's `member_timeout_s`"
+
+
+async def _wait_for_late_calls(system: System) -> bool:
+    """Wait a while for the calls that have timed out, since they could undo the next change. Return whether all end."""
+    import asyncio
+
+    calls, limit_s = _list_late_calls(system), _MAX_WAITS_FOR_LATE_CALLS * system.member_timeout_s
+    have_ended = not calls or not (await asyncio.wait(map(asyncio.wrap_future, calls), timeout=limit_s))[1]
+    calls.clear()
+    return have_ended
+
+
+def _list_late_calls(system: System) -> list[Future[str | None]]:
+    calls: list[Future[str | None]] = vars(system).setdefault("_late_member_calls", [])
+    return calls
+
+
+def _describe_error(error: BaseException, system: System) -> str:
+    return f"{type(error).__name__}: {short(str(error))}{format_error_location(error, type(system))}"

@@ -27,7 +27,7 @@ from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.option import list_adapter_faults
-from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
+from splitbrain.harness.nemesis.targets import LEADER_OPTIONS, MINORITY_TARGETS
 from splitbrain.harness.run.environment import list_simulated_kinds
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.keywords import define_case
@@ -54,13 +54,15 @@ def schedules(
     `faults` for that system.
     """
     adapter = SYSTEMS.find(system)
-    names = [*FAULTS, *list_adapter_faults(adapter)]
+    custom = list_adapter_faults(adapter)
+    names = list(dict.fromkeys([*FAULTS, *custom]))
     kinds = list_simulated_kinds(define_case(seed=0, system=system, nemesis="none"), names)
     supported = [name for name in names if any(fault == name for fault, _ in kinds)]
     if unknown := [name for name in faults if name not in supported]:
         raise ValueError(f"{', '.join(unknown)}: not in the simulator; choose from {', '.join(supported)}")
     limit_ms = int(seconds * 1000)
-    requests = [request for name in faults for request in _list_requests(fault_type(name), kinds, adapter.has_leader)]
+    types = [fault_type(name, custom) for name in faults]
+    requests = [request for fault in types for request in _list_requests(fault, kinds, adapter.has_leader)]
     begins = st.integers(0, max(limit_ms - _MIN_FAULT_MS, 0))
     lengths = st.integers(_MIN_FAULT_MS, max(limit_ms, _MIN_FAULT_MS))
     # One choice for the whole request: hypothesis deletes at most five at once, and must be able to delete a fault.
@@ -94,7 +96,9 @@ def _list_requests(
     """Return every request for the fault that the simulator supports. Hypothesis shrinks towards the first."""
 
     def is_supported(choice: str, word: str) -> bool:
-        return (fault.name, word) in kinds if choice == "kind" else has_leader or word not in LEADER_OPTIONS
+        if choice == "kind":
+            return (fault.name, word) in kinds
+        return (has_leader or word not in LEADER_OPTIONS) and (not fault.loses_data or word in MINORITY_TARGETS)
 
     choices = [[word for word in words if is_supported(choice, word)] for choice, words in fault.choices.items()]
     return [

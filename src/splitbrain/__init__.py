@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.client import Mismatch as Mismatch
     from splitbrain.harness.systems.client import Versioned as Versioned
     from splitbrain.harness.systems.faults import Fault as Fault
+    from splitbrain.harness.systems.faults import SkipFault as SkipFault
     from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
     from splitbrain.harness.testing.recorder import Recorder as Recorder
     from splitbrain.harness.testing.run import Run as Run
@@ -76,7 +77,7 @@ _MODULES = {
     "harness.systems.base": ("NodeStatus", "System"),
     "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
     "harness.systems.checks": ("Check",),
-    "harness.systems.faults": ("Fault",),
+    "harness.systems.faults": ("Fault", "SkipFault"),
     "harness.testing.assertions": ("assert_linearizable",),
     "harness.testing.recorder": ("Recorder",),
     "harness.testing.run": ("Run", "simulate"),

@@ -173,9 +173,20 @@ def test_heal_says_what_was_in_force_and_what_it_removed_and_then_nothing(state,
     ledger.close(clean=False)
     head = "imagined run /store/run, whose harness died: "
     assert healed() == (True, [f"{head}undone: partition, n1 from n2", f"{head}removed two things"])
-    assert reclaimed[0] == [{"things": [1, 2]}]
+    assert reclaimed[0] == [{"things": [1, 2], "stopped": []}]
     assert healed() == (True, [])
     assert list(state.iterdir()) == []
+
+
+def test_heal_tells_the_environment_which_nodes_are_still_shut_down(state, reclaimed):
+    ledger = FileUndoLog(RUN)
+    ledger.mark_undone(ledger.record_fault("shutdown", {"nodes": ["n1"]}, "n1"))
+    ledger.record_fault("shutdown", {"nodes": ["n2"]}, "n2")
+    ledger.record_fault("shutdown", {"nodes": ["n3"], "name": "shutdown"}, "n3")  # a custom fault
+    ledger.close(clean=False)
+    _, lines = healed()
+    assert [record["stopped"] for record in reclaimed[0]] == [["n2"]]
+    assert ["not undone" in line for line in lines[:2]] == [False, True]
 
 
 @contextmanager

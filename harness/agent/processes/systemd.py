@@ -89,12 +89,11 @@ class SystemdService(NodeProcess):
         remaining_pid = super().kill(deadline_s)  # stopping a unit may kill only its main process
         return pid or remaining_pid
 
-    def stop(self, deadline_s: float) -> int | None:
-        """Stop the unit, even if it is paused. Return the first pid, or None if no process was running."""
-        self.record_intended_exit()
-        pid = self.signal(signal.SIGCONT)
-        self._run_systemctl("stop")
-        return pid
+    def terminate(self) -> None:
+        """Have systemd stop the unit in its own way, even if it is paused. A mere signal might cause a restart."""
+        self.record_termination()
+        self.signal(signal.SIGCONT)
+        self._run_systemctl("stop", "--no-block")
 
     def unexpected_exits(self) -> list[ProcessExit]:
         """Add the panics that the journal has, because systemd forgets an exit when it restarts the unit."""

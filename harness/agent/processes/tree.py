@@ -61,21 +61,26 @@ class NodeProcess(Process):
         self.record_intended_exit()
         return super().kill(deadline_s)
 
-    def stop(self, deadline_s: float) -> int | None:
-        self.record_intended_exit()
-        return super().stop(deadline_s)
-
     def terminate(self) -> None:
         """Ask the processes to exit, even if they are stopped, without waiting for them.
 
         They run their own code to shut down, so a crash in it still counts as an unexpected exit.
         """
+        self.record_termination()
+        self.signal(signal.SIGTERM)
+        self.signal(signal.SIGCONT)
+
+    def record_termination(self) -> None:
+        """Record that the agent is about to ask the node to exit."""
         self.record_intended_exit()
         if (state := self.state()) is not None:
             with self._terminated_file.open("a", encoding="ascii") as file:
                 file.write(f"{state.pid}\n")
-        self.signal(signal.SIGTERM)
-        self.signal(signal.SIGCONT)
+
+    def was_killed_in_shutdown(self) -> bool:
+        """Return whether SIGKILL ended the process that was last asked to exit. Systemd has its own timeout."""
+        last = read_lines(self._terminated_file)[-1:]
+        return any([str(pid)] == last and status == -signal.SIGKILL for pid, status in self._exit_statuses())
 
     def wait_for_exit_records(self, deadline_s: float) -> None:
         """After `kill`, wait until nothing writes to the node's directory any more. Raises `ProcessError`."""
@@ -228,6 +233,10 @@ class RoleTrees(NodeProcess):
     def record_intended_exit(self) -> None:
         for tree in self.roles.values():
             tree.record_intended_exit()
+
+    def record_termination(self) -> None:
+        for tree in self.roles.values():
+            tree.record_termination()
 
     def wait_for_exit_records(self, deadline_s: float) -> None:
         for tree in self.roles.values():

@@ -33,7 +33,7 @@ from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.environments.ssh.hosts import EXAMPLE
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, parse_nemesis
+from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, list_adapter_faults, parse_nemesis
 from splitbrain.harness.options import (
     MAX_SECONDS,
     MIXED_RATES,
@@ -196,7 +196,7 @@ class Axes(_Axes):  # type: ignore[misc]  # its fields are generated from `OPTIO
         """Check the names of faults here, unless an adapter may define them. Those are checked once it is loaded."""
         for text in self.nemesis if all(system in SYSTEMS for system in self.system) else ():
             try:
-                parse_nemesis(text, 1.0)
+                parse_nemesis(text, 1.0, [name for one in self.system for name in list_adapter_faults(SYSTEMS[one])])
             except UsageError as error:
                 raise ValueError(str(error).replace("--nemesis ", "nemesis ")) from None
         return self

@@ -4,7 +4,8 @@ Only the named containers are touched. Each gets a sidecar container that joins 
 container that was killed and restarted has a new network namespace without packet filters, so its sidecar must rejoin.
 It may also have a new address.
 
-Teardown and `splitbrain heal` remove the packet filters, resume paused containers and start killed ones.
+Teardown and `splitbrain heal` remove the packet filters, resume paused containers, and start those that the run has
+killed or stopped.
 
 Only `restore`, which undoes the faults of a run, changes the user's container.
 """
@@ -24,7 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit
-from splitbrain.harness.environments.base import Node, PacketFilter
+from splitbrain.harness.environments.base import Node, PacketFilter, Shutdown
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
@@ -33,7 +34,7 @@ from splitbrain.harness.environments.docker.execution import kill_commands
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.resources import VOLUME, remove_container
 from splitbrain.harness.environments.docker.whole_containers import UnmodifiedImageEnvironment
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.environments.real.environment import CHAIN_PREFIX, FilterRequest
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all
@@ -45,7 +46,6 @@ if TYPE_CHECKING:
 
 _TARGET_LABEL = "splitbrain.beside"
 """The label of a sidecar that holds the id of the container whose network it has joined."""
-_SIGKILL_EXIT_CODE = 128 + 9
 _REMOVE_FILTERS_SCRIPT = """
 import sys
 from splitbrain.harness.agent.network.chains import Filters
@@ -60,6 +60,8 @@ LABEL = "splitbrain.attached"
 """Differs from the label of `docker` runs, whose containers any harness may remove: here the packet filters in the
 user's containers must be removed first.
 """
+
+_NO_FILES = "with --env attach, nodes have no `directory`: use `node.run` while the node is running"
 
 _CONNECT_TIMEOUT_S = 5.0
 _DEADLINE_S = 60.0
@@ -133,11 +135,14 @@ def rejoin_network(client: DockerClient, name: str) -> None:
     client.api.restart(name, timeout=1)
 
 
-def restore(client: DockerClient, agent: str, prefix: str, name: str, mark: str | None) -> list[str]:
+def restore(
+    client: DockerClient, agent: str, prefix: str, name: str, mark: str | None, was_stopped: bool = False
+) -> list[str]:
     """Undo the faults in container `name`, remove its sidecar `agent`, and return a line for each change.
 
-    A paused container is resumed, and one that SIGKILL ended is started unless it ran out of memory. Neither happens
-    while another run's agent is beside it. Raises OSError if the chains with `prefix` cannot be removed.
+    A paused container is resumed. One that `was_stopped` by the run is started, and so is one that SIGKILL ended,
+    unless it ran out of memory. None of this happens while another run's agent is beside it. Raises OSError if the
+    chains with `prefix` cannot be removed.
 
     Commands of `node.run` whose mark begins with `mark` are killed, unless it is None.
     """
@@ -165,7 +170,10 @@ def restore(client: DockerClient, agent: str, prefix: str, name: str, mark: str 
     if state["Paused"]:
         client.api.unpause(name)
         changes.append(f"resumed {name}")
-    elif not state["Running"] and state["ExitCode"] == _SIGKILL_EXIT_CODE and not state["OOMKilled"]:
+    elif was_stopped:
+        client.api.restart(name, timeout=int(SHUTDOWN_TIMEOUT_S))  # it may still be shutting down
+        changes.append(f"started {name}")
+    elif not state["Running"] and state["ExitCode"] == containers.SIGKILL_EXIT_CODE and not state["OOMKilled"]:
         client.api.start(name)
         changes.append(f"started {name}")
     return changes
@@ -190,10 +198,15 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         """The process of each container in whose network namespace the agent is."""
         self._polled_pids: dict[Node, int | None] = {}
         self._filters_lock = asyncio.Lock()
+        self._stopped: set[Node] = set()
 
     @classmethod
     def why_no_layers(cls, service: str | None) -> str:
         return "it needs a program that splitbrain starts, but these run already: set `image` and use --env docker"
+
+    @classmethod
+    def why_no_data(cls, service: str | None) -> str:
+        return "this run did not create the data of these containers: set `image` and use --env docker"
 
     def _role_containers(self, node: Node) -> Mapping[str, str]:
         return {NO_ROLE: self._hosts[node]}
@@ -280,7 +293,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         self._disconnect_agents()
         try:
             await _restore_containers(
-                self._engine, self._token, self._hosts, self._nodes_with_commands, lambda line: None
+                self._engine, self._token, self._hosts, self._nodes_with_commands, self._stopped, lambda line: None
             )
         except EnvironmentFailure as error:
             self.say(f"teardown: {error}; {HEAL_HINT}")
@@ -298,7 +311,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     async def reclaim(cls, record: Mapping[str, object], say: Callable[[str], None]) -> None:
         run = msgspec.convert(record, _CleanupRecord)
         await engine.require_engine(run.engine, run.host)
-        await _restore_containers(DockerEngine(), run.token, run.hosts, run.hosts, say)
+        await _restore_containers(DockerEngine(), run.token, run.hosts, run.hosts, run.stopped, say)
 
     # -- nodes
 
@@ -306,7 +319,18 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         """Start the container unless it is running, and follow it to its new network."""
         if (await self._call_engine("look at", node, containers.inspect_state)).pid is None:
             await super().start(node)
+        self._stopped.discard(node)
         await self._follow_restart(node)
+
+    async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
+        self._stopped.add(node)
+        return await super().stop(node, timeout_s)
+
+    async def read_file(self, node: Node, name: str) -> bytes:
+        raise EnvironmentFailure(_NO_FILES)
+
+    async def write_file(self, node: Node, name: str, data: bytes) -> None:
+        raise EnvironmentFailure(_NO_FILES)
 
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
         """Also follow a container that something else has restarted, unless it seems to exit again and again."""
@@ -387,6 +411,7 @@ class _CleanupRecord(msgspec.Struct, frozen=True):
     hosts: Mapping[Node, str]
     engine: str | None = None
     host: str | None = None
+    stopped: Sequence[Node] = ()
 
 
 async def _restore_containers(
@@ -394,6 +419,7 @@ async def _restore_containers(
     token: str,
     hosts: Mapping[Node, str],
     nodes_with_commands: Collection[Node],
+    stopped: Collection[Node],
     say: Callable[[str], None],
 ) -> None:
     """Undo everything that was done to the containers. Raises the first failure after trying all."""
@@ -405,6 +431,7 @@ async def _restore_containers(
             prefix=f"{CHAIN_PREFIX}-{token}-{node}",
             name=hosts[node],
             mark=token if node in nodes_with_commands else None,
+            was_stopped=node in stopped,
         )
         for line in await engine.call(f"restore {hosts[node]}", work, _DEADLINE_S):
             say(line)

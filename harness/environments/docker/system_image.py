@@ -8,6 +8,7 @@ They stay until the teardown, because the node's log is made of theirs.
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, ClassVar
@@ -15,7 +16,6 @@ from typing import Any, ClassVar
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.layers import CLOCK, DISK, LAUNCHER
-from splitbrain.harness.agent.measurements import CRASH_SIGNALS
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
@@ -30,7 +30,9 @@ from splitbrain.harness.systems import commands
 class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
     """Each node is like a pod of Kubernetes: the agent's container, which has the network, and the node's own."""
 
-    capabilities = UnmodifiedImageEnvironment.capabilities | {Capability.CPU_QUOTA, Capability.UPGRADE}
+    capabilities = UnmodifiedImageEnvironment.capabilities | {
+        *(Capability.CPU_QUOTA, Capability.UPGRADE, Capability.DATA, Capability.MEMBERSHIP)
+    }
     _linux_capabilities: ClassVar[Mapping[str, Collection[str]]] = {
         DISK: ("SYS_ADMIN", "SYS_CHROOT"),
         CLOCK: ("SYS_PTRACE",),
@@ -73,8 +75,15 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         return f"{self._locations[node].directory}/{LAUNCHER}" if self._layers.has_launcher else None
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
-        launcher = self._find_launcher(node)
-        return await super()._execute(node, [launcher, *command] if launcher else command, stdin, timeout_s)
+        """Run the command in the node's container or, while the node is down, in a new one on the same volume."""
+        if await self._inspect_running(node):
+            launcher = self._find_launcher(node)
+            return await super()._execute(node, [launcher, *command] if launcher else command, stdin, timeout_s)
+        name = await self._create_node_container(node, f"command-{secrets.token_hex(4)}", command, is_command=True)
+        run = partial(containers.run_to_completion, name=name, timeout_s=timeout_s, stdin=stdin)
+        result = await self._engine.call(f"run a command on {node}", run, timeout_s + ENGINE_DEADLINE_S)
+        await self._call_container(f"remove a container of {node}", name, resources.remove_container)
+        return result
 
     async def _start_first_time(self, node: Node) -> None:
         """Write the node's files, run its setup commands, and create and start its containers."""
@@ -84,21 +93,40 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         await self._layers.prepare_first_start(node)
         await self.start(node)
 
+    async def prepare(self, node: Node) -> None:
+        await super().prepare(node)
+        await self._replace_containers(node)
+
+    async def wipe(self, node: Node) -> None:
+        await super().wipe(node)
+        await self._replace_containers(node)  # a new member has another command
+
+    async def _replace_containers(self, node: Node) -> None:
+        """Give a node that is down new containers on the same volume."""
+        await self.unexpected_exits(node)  # the old containers are not looked at again
+        await self._create_role_containers(node)
+        await self._stream_logs(node)
+
     async def _run_setup_command(self, node: Node, command: list[str], timeout_s: float) -> CommandResult:
         """Run the command in a new container, in place of the image's entry point."""
-        name = await self._create_node_container(node, f"setup-{len(self._created[node])}", command, is_setup=True)
+        name = await self._create_node_container(node, f"setup-{len(self._created[node])}", command, is_command=True)
+        self._created[node].append(name)
         run = partial(containers.run_to_completion, name=name, timeout_s=timeout_s)
         return await self._engine.call(f"set up {node}", run, timeout_s + ENGINE_DEADLINE_S)
 
     async def _create_role_containers(self, node: Node) -> None:
         """Create a container for each role, with the node's current version."""
         version = "upgraded" if node in self._upgraded else "program"
+        version += f"-{len(self._created[node])}" if self._current[node] else ""
         self._current[node] = {
             role: await self._create_node_container(node, f"{version}-{role}" if role else version, command)
             for role, command in self._read_commands(node).items()
         }
+        self._created[node] += self._current[node].values()
 
-    async def _create_node_container(self, node: Node, suffix: str, command: list[str], is_setup: bool = False) -> str:
+    async def _create_node_container(
+        self, node: Node, suffix: str, command: list[str], is_command: bool = False
+    ) -> str:
         """Create a container of the node's current image, and return its name."""
         location, locations = self._adapter_arguments(node)
         spec = containers.NodeContainerSpec(
@@ -109,12 +137,11 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             variables=self._system.described("variables", location, locations),
             directory=location.directory,
             labels=resources.run_labels(self._run_name),
-            replaces_entry_point=is_setup,
+            replaces_entry_point=is_command,
             launcher=self._find_launcher(node),
         )
         create = partial(containers.create_node_container, spec=spec)
         await self._engine.call(f"create the container of {node}", create, ENGINE_DEADLINE_S, creates=True)
-        self._created[node].append(spec.name)
         return spec.name
 
     def _image(self, node: Node) -> str:
@@ -124,19 +151,9 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         """Replace the node's containers with new ones on the same volume."""
         if node in self._upgraded:
             return None
-        await self.unexpected_exits(node)  # the old containers are not looked at again
-        running = await self._inspect_running(node)
         await self.stop(node)
-        for role, state in (await self._call_roles("look at", node, containers.inspect_state)).items():
-            if (
-                self._current[node][role] in running
-                and state.exit_code is not None
-                and state.exit_code in CRASH_SIGNALS
-            ):
-                await self._record_new_exits(node, role, state)  # it crashed while shutting down
         self._upgraded.add(node)
-        await self._create_role_containers(node)
-        await self._stream_logs(node)
+        await self._replace_containers(node)
         await self.start(node)
         return f"{self._image(node)} {commands.format_commands(self._read_commands(node))}"
 

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.logs import find_matches
 from splitbrain.harness.agent.measurements import (
+    CRASH_SIGNALS,
     NO_ROLE,
     CpuQuota,
     Listener,
@@ -34,10 +35,11 @@ from splitbrain.harness.agent.measurements import (
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.agent.processes.supervisor import MAX_LINE_BYTES
 from splitbrain.harness.agent.processes.tree import decode_exit_status
-from splitbrain.harness.environments.base import Capability, Node, NodeObservation
+from splitbrain.harness.environments.base import Capability, Node, NodeObservation, Shutdown
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.base import EngineEnvironment
 from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, ContainerCommand, kill_commands
+from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure
 
@@ -108,7 +110,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             *(Capability.PARTITION, Capability.CLIENTS),
             *(Capability.PACKET_LOSS, Capability.PACKET_QUEUE, Capability.PACKET_DUPLICATE),
             *(Capability.KILL, Capability.PAUSE, Capability.MEMORY),
-            *(Capability.CUSTOM, Capability.LOGS),
+            *(Capability.CUSTOM, Capability.LOGS, Capability.TRANSFER),
         }
     )
 
@@ -179,10 +181,23 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             await self._call_container(f"start {node}", name, containers.start)
             self._known_stopped.discard(name)
 
-    async def stop(self, node: Node) -> None:
+    async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
+        async def stop_container(role: str, name: str) -> int | None:
+            work = partial(containers.stop, name=name, timeout_s=timeout_s)
+            code = await self._engine.call(f"stop {node}", work, timeout_s + ENGINE_DEADLINE_S)
+            if code in CRASH_SIGNALS:  # the node runs its own code to shut down
+                async with self._exit_locks[node]:
+                    self._last_exit_times[name] = began
+                    state = await self._call_container(f"look at {node}", name, containers.inspect_state)
+                    await self._record_new_exits(node, role, state)
+            return code
+
         await self.unexpected_exits(node)
         self._known_stopped.update(self._role_containers(node).values())
-        await self._call_roles("stop", node, containers.stop)
+        began = await self._engine.call("ask for the time", containers.read_engine_time)
+        await self._layers.note_kill(node)  # a node that is held at a crash point could not shut down
+        codes = await gather_all(stop_container(role, name) for role, name in self._role_containers(node).items())
+        return Shutdown(any(code is not None for code in codes), containers.SIGKILL_EXIT_CODE in codes)
 
     async def kill_role(self, node: Node, role: str) -> bool:
         await self.unexpected_exits(node)  # or one since the last poll would count as this kill
@@ -291,7 +306,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         is_paused = bool(running) and all(state.paused for state in running.values())
         return ProcessSample(bool(running), is_paused, sum(stream.printed_bytes for stream in streams))
 
-    async def _count_printed_bytes(self, node: Node) -> int:
+    async def count_printed_bytes(self, node: Node) -> int:
         """Read the whole log, because the streams lag behind and may miss a short life of a container."""
         count = partial(containers.count_log_bytes, names=self._log_containers(node), since=self._logs_since)
         return await self._engine.call(f"read the log of {node}", count, ENGINE_DEADLINE_S)

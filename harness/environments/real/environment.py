@@ -41,9 +41,16 @@ from splitbrain.harness.environments.base import (
     OutputRange,
     PacketFilter,
     Pair,
+    Shutdown,
 )
 from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
-from splitbrain.harness.environments.location import NodeLocation, attach_runner, describe_failure, describe_status
+from splitbrain.harness.environments.location import (
+    SHUTDOWN_TIMEOUT_S,
+    NodeLocation,
+    attach_runner,
+    describe_failure,
+    describe_status,
+)
 from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.layers import NodeLayers
 from splitbrain.harness.environments.real.network import AddressBook, connect
@@ -63,8 +70,10 @@ from splitbrain.harness.systems.commands import (
     read_start_commands,
     read_upgraded_commands,
 )
+from splitbrain.harness.systems.damage import DamagedNodes
 from splitbrain.harness.systems.fault_lifecycle import CustomFaultCalls, FaultMethods
-from splitbrain.harness.systems.membership import Members, next_member_name
+from splitbrain.harness.systems.membership import create_members, next_member_name
+from splitbrain.harness.systems.support import changes_singly
 from splitbrain.harness.systems.timeouts import describe_setting
 
 CHAIN_PREFIX = "SB"
@@ -87,7 +96,7 @@ _LAST_PACKET_S = 0.1
 _TRACE_WAIT_S = 0.02
 """How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
 
-_SHUTDOWN_TIMEOUT_S = 30.0
+_UPGRADE_TIMEOUT_S = 30.0
 """How long the old version may take to exit before an upgrade kills it. Kubernetes allows the same."""
 _SHUTDOWN_POLL_S = 0.05
 
@@ -142,7 +151,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
         self._shifted_by_faketime: set[Node] = set()
-        self._layers = NodeLayers(self, self._call_agent, self._count_printed_bytes, layers, clock, system.logs)
+        self._layers = NodeLayers(self, self._call_agent, layers, clock, system.logs)
         if (reason := self.why_no_layers(system.service)) is not None:
             for layer in layers:
                 self._layers.rule_out(layer, reason)
@@ -152,8 +161,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             system.logs,
             self._private_directory,
         )
-        self.members = Members(self, system)
-        self.custom_faults = CustomFaultCalls(self, FaultMethods(self, system).call)
+        self.members, self.damaged = create_members(self, system), DamagedNodes(self, system)
+        self.custom_faults: CustomFaultCalls = CustomFaultCalls(
+            self, system, FaultMethods(self, system, self._control_node).call
+        )
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
         self._links: dict[Node, AgentLink] = {}
@@ -211,6 +222,11 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             obstacles |= dict.fromkeys(LAYER_CAPABILITIES[layer], problem)
         if (reason := self._find_upgrade_obstacle() or await self._check_upgraded_commands()) is not None:
             obstacles[Capability.UPGRADE] = reason
+        if changes_singly(self._system) and any(self.location(node) != self._locations[node] for node in self.nodes):
+            obstacles[Capability.MEMBERSHIP] = "`add_member` needs the nodes' own addresses, which cannot be reached"
+        if (reason := self.why_no_data(self._system.service)) is not None:
+            obstacles[Capability.DATA] = reason
+            obstacles |= {Capability.MEMBERSHIP: reason} if changes_singly(self._system) else {}
         return obstacles
 
     def _find_upgrade_obstacle(self) -> str | None:
@@ -365,17 +381,10 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         return sorted(self._roles)
 
     async def upgrade(self, node: Node) -> str | None:
-        """See `FaultActions.upgrade`. The shutdown is polled, because it may take longer than an agent may block."""
         if node in self._upgraded:
             return None
-        await self._call_agent(node, "terminate")
-        deadline_ns = self.now_ns() + int(_SHUTDOWN_TIMEOUT_S * 1e9)
-        while (await self.sample_process(node)).is_running:
-            if self.now_ns() >= deadline_ns:
-                self.say(f"{node} did not exit within {_SHUTDOWN_TIMEOUT_S:.0f} s of SIGTERM: killing it to upgrade it")
-                break
-            await self.sleep(_SHUTDOWN_POLL_S)
-        await self.kill(node)  # also whatever the main process has left
+        if (await self.stop(node, _UPGRADE_TIMEOUT_S)).was_killed:
+            self.say(f"{node} did not exit within {_UPGRADE_TIMEOUT_S:.0f} s of SIGTERM: killing it to upgrade it")
         self._upgraded.add(node)
         commands = self._read_commands(node)
         await self._start_processes(node, commands)
@@ -386,8 +395,17 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         system_variables = self._system.described("variables", *self._adapter_arguments(node))
         return {**system_variables, **self._faketime_variables.get(node, {})}
 
-    async def stop(self, node: Node) -> None:
-        await self._call_agent(node, "stop")
+    async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
+        """See `FaultActions.stop`. The shutdown is polled, because it may take longer than an agent may block."""
+        was_running, deadline_ns = (await self.sample_process(node)).is_running, self.now_ns() + int(timeout_s * 1e9)
+        await self._call_agent(node, "terminate")
+        await self._layers.note_kill(node)  # a node that is held at a crash point could not shut down
+        while True:
+            is_left, was_killed = msgspec.convert(await self._call_agent(node, "shutdown_state"), tuple[bool, bool])
+            if not is_left or self.now_ns() >= deadline_ns:
+                await self.kill(node)
+                return Shutdown(was_running, was_running and (is_left or was_killed))
+            await self.sleep(_SHUTDOWN_POLL_S)
 
     async def kill(self, node: Node) -> bool:
         return await self.kill_role(node, NO_ROLE)
@@ -429,6 +447,11 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         if result.status is None:
             raise subprocess.TimeoutExpired(command, timeout_s, result.stdout, result.stderr)
         return subprocess.CompletedProcess(command, result.status, result.stdout, result.stderr)
+
+    def _control_node(self, fault: str, node: Node, method: str, *arguments: object) -> object:
+        """Carry out `NodeLocation.stop` and the like, which custom faults call from their own threads."""
+        control = partial(self.custom_faults.control, fault, node, method, *arguments)
+        return self._call_from_thread(control, threading.TIMEOUT_MAX)  # each of its steps has a timeout
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""
@@ -554,10 +577,37 @@ class AgentEnvironment(AsyncioRuntime, Environment):
         """Write a file into the node's directory. Only the last component of `path` is used."""
         await self._call_agent(node, "write", name=PurePosixPath(path).name, text=text)
 
-    # -- members
+    # -- data and members
+
+    async def _access_data(self, node: Node, method: str, **arguments: object) -> object:
+        request = {"request": secrets.token_hex(8), "method": method, "arguments": arguments}
+        return await self._call_agent(node, "access_data", **request)
+
+    async def clear(self, node: Node) -> int:
+        await self.kill(node)
+        async with self._layers.maintenance(node):
+            return msgspec.convert(await self._access_data(node, "clear"), int)
+
+    async def prepare(self, node: Node) -> None:
+        async with self._layers.maintenance(node):
+            await self._write_files(node)
+            await self._run_setup_commands(node)
+
+    async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
+        names = await self._access_data(node, "find", kind=kind, pattern=pattern, spared=self._layers.spared)
+        return msgspec.convert(names, list[str])
+
+    async def copy_files(self, node: Node, pattern: str) -> None:
+        await self._access_data(node, "save_copies", pattern=pattern)
+
+    async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
+        await self.kill(node)
+        async with self._layers.maintenance(node):
+            arguments = {"kind": kind, "pattern": pattern, "seed": seed, "spared": self._layers.spared}
+            return msgspec.convert(await self._access_data(node, "damage", **arguments), str | None)
 
     async def wipe(self, node: Node) -> None:
-        await self._call_agent(node, "wipe")
+        await self.clear(node)
         self._locations[node] = replace(self._locations[node], member=next_member_name(self.member(node)[0]))
 
     def member(self, node: Node) -> tuple[str, str]:
@@ -661,9 +711,14 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def sample_process(self, node: Node) -> ProcessSample:
         return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
 
-    async def _count_printed_bytes(self, node: Node) -> int:
-        """Return exactly how much the node has printed so far."""
-        return (await self.sample_process(node)).log_bytes
+    async def read_file(self, node: Node, name: str) -> bytes:
+        chunks = [await self._read_chunk(node, name, 0)]
+        while (offset := chunks[-1].next) is not None:
+            chunks.append(await self._read_chunk(node, name, offset))
+        return b"".join(base64.b64decode(chunk.data) for chunk in chunks)
+
+    async def write_file(self, node: Node, name: str, data: bytes) -> None:
+        await self._call_agent(node, "write_bytes", name=name, data=data)  # JSON has bytes in base64
 
     async def fetch(self, directory: Path) -> None:
         for node in self._links:  # a node without an agent was never started

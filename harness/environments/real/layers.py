@@ -9,7 +9,8 @@ import math
 import posixpath
 import re
 import secrets
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager
 from typing import Protocol
 
 import msgspec
@@ -41,7 +42,6 @@ class NodeLayers:
         self,
         environment: Environment,
         call_agent: AgentCall,
-        count_printed_bytes: Callable[[Node], Awaitable[int]],
         wanted: Collection[str],
         clock: str,
         logs: Sequence[str],
@@ -52,10 +52,7 @@ class NodeLayers:
         """Why each of the layers that cannot work here has been ruled out."""
         self._environment = environment
         self._call_agent = call_agent
-        self._count_printed_bytes = count_printed_bytes
-        self._spared = [
-            path.removeprefix("data/") for path in map(posixpath.normpath, logs) if path.startswith("data/")
-        ]
+        self.spared = [path.removeprefix("data/") for path in map(posixpath.normpath, logs) if path.startswith("data/")]
         self._clock = MONOTONIC if clock == MONOTONIC else "wall"
         self._installed: frozenset[str] = frozenset()
         self._set_up: set[Node] = set()
@@ -141,6 +138,19 @@ class NodeLayers:
         if self.has_disk:
             await self._call(node, DISK, "note_kill")
 
+    @asynccontextmanager
+    async def maintenance(self, node: Node) -> AsyncIterator[None]:
+        """Let the harness change the files of a node that is down: without crash points, and durably."""
+        if not self.has_disk:
+            yield
+            return
+        await self._call(node, DISK, "skip_points", is_skipping=True)
+        try:
+            yield
+        finally:
+            await self._call(node, DISK, "skip_points", is_skipping=False)
+        await self._call(node, DISK, "sync_all")
+
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
         """End the disk's current fault, and begin that of the setting. Either may kill the node, but not start it.
 
@@ -155,7 +165,7 @@ class NodeLayers:
             await self._search.mark(node)
         self._disks[node] = setting  # first, because a fault that was applied only in part must be repaired as well
         if setting.causes_errors and node not in self._nodes_with_errors:
-            begin = await self._count_printed_bytes(node)
+            begin = await self._environment.count_printed_bytes(node)
             self._error_output.setdefault(node, []).append(OutputRange(begin, math.inf))
             self._nodes_with_errors.add(node)
         await self._set_faults(node, setting)
@@ -182,12 +192,12 @@ class NodeLayers:
 
     async def _kill_and_damage(self, node: Node, verb: str, **arguments: object) -> None:
         await self._environment.kill(node)
-        arguments |= {"seed": secrets.randbits(32), "spared": self._spared}
+        arguments |= {"seed": secrets.randbits(32), "spared": self.spared}
         await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
 
     async def _close_error_output(self, node: Node, setting: DiskSetting) -> None:
         """End the node's last range in `error_output`. If it may have copied corrupted data, the rest is in doubt."""
-        ranges, end = self._error_output[node], await self._count_printed_bytes(node)
+        ranges, end = self._error_output[node], await self._environment.count_printed_bytes(node)
         ranges[-1] = ranges[-1]._replace(end=end)
         if setting.corrupt and (await self._environment.observe(node)).get(DiskLayerState).writes_after_misread:
             ranges.append(OutputRange(end, math.inf, is_certain=False))

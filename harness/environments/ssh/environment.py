@@ -70,6 +70,10 @@ class SshEnvironment(AgentEnvironment):
     def why_no_layers(cls, service: str | None) -> str | None:
         return service and f"it needs a program that splitbrain starts, but systemd starts {service}: define `command`"
 
+    @classmethod
+    def why_no_data(cls, service: str | None) -> str | None:
+        return service and f"this run did not create the data of the service {service}: define `command`"
+
     # -- setup and teardown
 
     async def setup(self) -> None:

@@ -15,7 +15,8 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
-from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
+from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.systems.faults import SkipFault
 
 _ABANDONED_STOP_S = 10.0
 """How long `stop` is retried after Ctrl-C or an error, when the user is waiting for the run to end."""
@@ -28,7 +29,10 @@ class CustomInjection(Injection, frozen=True):
         return ", ".join(self.nodes)
 
     async def apply(self, environment: FaultActions) -> Mapping[Node, object]:
-        return await environment.on_all(self.nodes, lambda node: environment.custom_faults.start(self.name, node))
+        results = await environment.on_all(self.nodes, partial(environment.custom_faults.start, self.name))
+        if all(isinstance(result, SkipFault) for result in results.values()):
+            raise NoTargetError("; ".join(f"{node}: {result}" for node, result in results.items()))
+        return results
 
     async def undo(self, environment: FaultActions) -> None:
         for node in self.nodes:
@@ -38,14 +42,17 @@ class CustomInjection(Injection, frozen=True):
         return environment.custom_faults.find_unfinished_stop(self.name)
 
     def evidence(self, observed: Observations) -> Evidence | None:
-        return {"returned": observed.hit} if observed.hit else None
+        results = observed.hit or {}
+        skipped = {node: str(result) for node, result in results.items() if isinstance(result, SkipFault)}
+        returned = {node: result for node, result in results.items() if node not in skipped}
+        return {"returned": returned, **({"skipped": skipped} if skipped else {})} if returned else None
 
     def remains(self, observed: Observations) -> str | None:
         return None
 
 
 class CustomFault(NodeFault, frozen=True, kw_only=True):
-    """Custom faults do not hold their nodes: killing a node during a compaction, say, is what they are for."""
+    """Killing a node during a compaction, say, is what custom faults are for. So they hold only `held_nodes`."""
 
     about = "calls `start` and `stop` of a fault that the adapter defines"
     proof = "what `start` returned"
@@ -84,6 +91,7 @@ async def stop_abandoned_faults(environment: Environment) -> None:
         return
     if not environment.custom_faults.is_any_active:
         return
+    environment.custom_faults.supervisor = None  # no other fault holds a node any more
     repairs: list[Callable[[], Awaitable[object]]] = [
         environment.heal,
         partial(environment.cut_clients, ()),

@@ -3,11 +3,13 @@
 A node whose member has left or was lost loses its data. Its replacement is a new member with a new name. There are no
 spare machines, so a `swap` first removes some members. New members on those nodes then replace the same number of live
 members, in a single configuration change.
+
+An adapter with `add_member` and `remove_member` changes one member at a time, and so has no `swap`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from random import Random
 
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
@@ -48,6 +50,8 @@ class ChangedMembers(Injection, frozen=True):
         """Start the change in the background. Raises `NoTargetError` if too few other nodes would be left."""
         others = [node for node in environment.nodes if node not in self.nodes]
         needed = len(environment.nodes) // 2 + 1 if self.kind == "replace" else 1
+        if environment.members.confirmed is not None and len(self.nodes) > 1:
+            raise NoTargetError("the adapter changes one member at a time")
         if len(others) < needed:
             raise NoTargetError(f"{self.kind}: too few of {len(environment.nodes)} nodes would be left")
         if self.kind == "remove":
@@ -63,8 +67,13 @@ class ChangedMembers(Injection, frozen=True):
     async def undo(self, environment: FaultActions) -> None:
         environment.members.change(environment.nodes)
 
+    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
+        return environment.members.find_unfinished_change()
+
     def evidence(self, observed: Observations) -> Evidence | None:
         """Require that, by the leader's report, every old member is gone and every new one has applied entries."""
+        if observed.now.members is not None:
+            return self._build_confirmed_evidence(observed, observed.now.members)
         members = _reported_members(observed.now)
         ended = {node: pid for node in self.nodes if (pid := _replaced_pid(node, observed))}
         gone = {
@@ -80,11 +89,23 @@ class ChangedMembers(Injection, frozen=True):
         proof = {name: nodes for name, nodes in (("ended", gone), ("applied", applied)) if nodes}
         return {**proof, "members": tuple(members.values())}
 
+    def _build_confirmed_evidence(self, observed: Observations, members: Collection[Node]) -> Evidence | None:
+        """Require what `SingleMembers` has seen to: a node gets a new name only once its member has been removed."""
+        old, new = ({node: seen.nodes[node].member for node in self.nodes} for seen in (observed.before, observed.now))
+        added = {node: new[node] for node in self.nodes if node in members}
+        if any(old[node] == new[node] for node in self.nodes) or not added.keys() >= {*self._joining}:
+            return None
+        return {"removed": old, "added": added} if added else {"removed": old}
+
     def undo_evidence(self, observed: Observations) -> Evidence:
+        if observed.now.members is not None:
+            return self.evidence(observed) or {}
         return {"members_after": tuple(_reported_members(observed.now).values())}
 
     def remains(self, observed: Observations) -> str | None:
         """The change remains until the leader reports a member at every node, and each target has applied entries."""
+        if observed.now.members is not None:
+            return None  # see `find_unfinished_undo`
         members = _reported_members(observed.now)
         if members.keys() != observed.now.nodes.keys():
             return f"the members are {', '.join(members.values()) or 'unknown'}"
@@ -119,8 +140,8 @@ def _applied_counts(observed: ClusterObservation, members: Mapping[Node, str]) -
 class MembershipFault(NodeFault, frozen=True, kw_only=True):
     name = "membership"
     about = "removes a member from the cluster and adds a replacement, or swaps two members at once"
-    requires = "a system that supports membership changes"
-    proof = "the members that the leader reports; entries that the new member has applied"
+    requires = "an adapter with add_member and remove_member, or change_members"
+    proof = "the cluster has confirmed each change, and the new member is ready"
     capability = Capability.MEMBERSHIP
     choices = {
         "kind": {"remove": 1, "add": 1, "replace": 2, "swap": 2},
@@ -128,7 +149,7 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
     }
     injection = ChangedMembers
     seen_in_status = True
-    holds_nodes = True
+    holds_nodes = loses_data = True
     needs_majority = is_undone_in_background = True
     needs_peers = True
     pace = (0.5, 1.0)
@@ -143,4 +164,5 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
             if not count:
                 raise NoTargetError("swap: needs three nodes, two of them up")
             nodes = (nodes[0], *random.sample(view.without(nodes[:1]).up, 2 * count - 1))
-        return ChangedMembers(nodes, self.kind)
+        is_single = view.now.members is not None and not view.named  # two nodes may claim to lead
+        return ChangedMembers(nodes[:1] if is_single else nodes, self.kind)

@@ -1,8 +1,8 @@
-"""Faults of processes: `kill`, `pause` and `restart`. Each can hit one role of a node, as in `kill:role=router`.
+"""Faults of processes: `kill`, `pause` and `restart`, which can also hit one role of a node, and `shutdown`.
 
 A killed process gets SIGKILL, and is later restarted with its existing data. `restart` does so immediately, so that the
 process returns within the same election. A paused process keeps its memory and sockets, and later continues as if
-nothing had happened.
+nothing had happened. `shutdown` is like `kill`, but begins with SIGTERM.
 """
 
 from __future__ import annotations
@@ -10,20 +10,27 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from functools import partial
 from random import Random
+from typing import Annotated
 
+from msgspec import Meta
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import PortUse
-from splitbrain.harness.environments.base import Capability, FaultActions, Node, NodeObservation
+from splitbrain.harness.environments.base import Capability, FaultActions, Node, NodeObservation, Shutdown
+from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import NodeFault, OutageFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nemesis.units import time_ms
 from splitbrain.harness.systems.cluster import ClusterObservation
 
 ROLE_PARAMETER: Mapping[str, str] = {"role": "router"}
+
+KILLED_AFTER_S = "killed_after_s"
+"""The key in the evidence of a shutdown for the nodes that did not exit in time."""
 
 
 class ProcessInjection(Injection, frozen=True, omit_defaults=True):
@@ -113,6 +120,54 @@ class KillFault(OutageFault, frozen=True, kw_only=True):
 
     def resolve(self, view: ClusterView, random: Random) -> Killed:
         return Killed(_choose_role_nodes(self.target, self.role, view, random), self.role)
+
+
+class Stopped(Injection, frozen=True):
+    timeout_s: Annotated[float, Meta(gt=0, le=600)] = SHUTDOWN_TIMEOUT_S
+
+    def describe(self) -> str:
+        return ", ".join(self.nodes)
+
+    async def apply(self, environment: FaultActions) -> Mapping[Node, Shutdown]:
+        return await environment.on_all(self.nodes, partial(environment.stop, timeout_s=self.timeout_s))
+
+    async def undo(self, environment: FaultActions) -> None:
+        await Killed(self.nodes).undo(environment)
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        outcomes = {node: hit for node, hit in (observed.hit or {}).items() if isinstance(hit, Shutdown)}
+        were_running = {node: outcome.was_running for node, outcome in outcomes.items()}
+        if (gone := Killed(self.nodes).evidence(replace(observed, hit=were_running))) is None:
+            return None
+        evidence = {"exited" if key == "killed" else key: value for key, value in gone.items()}
+        late = {node: self.timeout_s for node, outcome in outcomes.items() if outcome.was_killed}
+        return {**evidence, KILLED_AFTER_S: late} if late else evidence
+
+    def lost(self, observed: Observations) -> str | None:
+        return Killed(self.nodes).lost(observed)
+
+    def undo_evidence(self, observed: Observations) -> Evidence:
+        return Killed(self.nodes).undo_evidence(observed)
+
+    def remains(self, observed: Observations) -> str | None:
+        return None
+
+
+class ShutdownFault(OutageFault, frozen=True, kw_only=True):
+    name = "shutdown"
+    about = "stops the node gracefully (SIGTERM), kills it after the timeout, and later restarts it"
+    proof = KillFault.proof
+    capability = Capability.KILL
+    choices = KillFault.choices
+    parameters = {"timeout": time_ms(f"{SHUTDOWN_TIMEOUT_S:g}s", minimum=100, maximum=600_000)}
+    injection = Stopped
+    is_in_all = False
+    pace = KillFault.pace
+
+    timeout: Annotated[float, Meta(ge=100, le=600_000)] = SHUTDOWN_TIMEOUT_S * 1000
+
+    def resolve(self, view: ClusterView, random: Random) -> Stopped:
+        return Stopped(choose_nodes(self.target, view, random), self.timeout / 1000)
 
 
 class Paused(ProcessInjection, frozen=True):

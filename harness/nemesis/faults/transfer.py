@@ -18,7 +18,8 @@ class Transferred(Injection, frozen=True):
 
     async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
         """Ask the leader to hand over, and return whether it agreed. Raises `NoTargetError` if it did not."""
-        agreed = await environment.on_all(self.nodes, environment.members.transfer)
+        refusals = await environment.on_all(self.nodes, environment.members.transfer)
+        agreed = {node: refusal is None for node, refusal in refusals.items()}
         if not any(agreed.values()):
             raise NoTargetError(f"no leader agreed to hand over {self.describe()}")
         return agreed
@@ -38,8 +39,9 @@ class Transferred(Injection, frozen=True):
 class TransferFault(NodeFault, frozen=True, kw_only=True):
     name = "transfer"
     about = "transfers leadership to another node"
-    requires = "a system that supports leadership transfer"
+    requires = "an adapter with transfer"
     proof = "the leader's reply"
+    skipped_hint = "`splitbrain try` shows what the adapter's `transfer` does"
     capability = Capability.TRANSFER
     choices = {"target": {"one": 4, "former-leader": 1, "behind": 1}}
     injection = Transferred

@@ -159,7 +159,9 @@ class Raft(System, HasCaveats):
 
     @classmethod
     def find_caveat(cls, tuning: Mapping[str, str | int], fault: str, request: Mapping[str, object]) -> str | None:
-        """Warn of a fault that may change a clock by more than leases tolerate, if reads rely on them."""
+        """Warn of lost data, and of a fault that may change a clock by more than leases tolerate."""
+        if fault in ("wipe", "damage"):
+            return "Raft does not tolerate a node that forgets its log or its vote. Try membership:replace."
         step_ms = request.get("step")
         is_small_step = isinstance(step_ms, int | float) and abs(step_ms) <= _MAX_LEASE_STEP_MS
         if tuning.get("reads") != "lease" or fault != "clock" or is_small_step:

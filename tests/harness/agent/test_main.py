@@ -126,7 +126,7 @@ def test_an_unknown_verb_is_refused(tmp_path: Path, verb: str) -> None:
 @pytest.mark.parametrize(
     ("verb", "arguments", "words"),
     [
-        ("stop", {"surprise": 1}, "surprise"),
+        ("terminate", {"surprise": 1}, "surprise"),
         ("start", {}, "command"),
         ("start", {"command": ["/no/such/program"], "variables": {}}, "/no/such/program"),
         ("read", {"name": "absent", "offset": 0}, "absent"),

@@ -13,6 +13,7 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.cluster import Cluster
+from splitbrain.harness.systems.damage import DamagedNodes
 from splitbrain.harness.testing.keywords import define_case
 
 ABORTED = -6
@@ -20,6 +21,10 @@ ABORTED = -6
 
 class Machines:
     """An environment in which some nodes have ended, each with its statuses so far and its last log line."""
+
+    @property
+    def damaged(self):
+        return DamagedNodes(self, Db())
 
     nodes = ("n1", "n2", "n3")
 

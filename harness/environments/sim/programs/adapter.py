@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim.loop import SimFuture
 from splitbrain.harness.environments.sim.programs import adapter_main
-from splitbrain.harness.environments.sim.programs.adapter_main import ENVIRONMENT, SYSTEM, AdapterSide
+from splitbrain.harness.environments.sim.programs.adapter_main import ENVIRONMENT, REQUEST, SYSTEM, AdapterSide
 from splitbrain.harness.environments.sim.programs.command import PythonCommand
 from splitbrain.harness.environments.sim.programs.disk import HostDisk
 from splitbrain.harness.environments.sim.programs.host import Host
@@ -46,6 +46,8 @@ class AdapterProcess:
         self._persistent_ids = {id(system): SYSTEM, id(environment): ENVIRONMENT}
         self._numbers = count(1)
         self._calls: dict[int, SimFuture] = {}
+        self.on_request: Callable[..., None] = lambda *request: None
+        """Called with the number and the arguments of each request of a custom fault."""
         self.program = Program(host, _prepare_launch(host, system), self._report_exit, disks)
         self.program.on_message = self._receive
 
@@ -72,6 +74,9 @@ class AdapterProcess:
 
     def _receive(self, message: bytes) -> None:
         number, outcome = pickle.loads(message)
+        if number == REQUEST:
+            self.on_request(*outcome)
+            return
         (result, error), future = pickle.loads(outcome), self._calls.pop(number)
         future.set_result(result) if error is None else future.set_exception(error)
 

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -22,7 +23,7 @@ from splitbrain.harness.environments.location import NodeLocation, attach_runner
 from splitbrain.harness.environments.real import network
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, FIRST_VIRTUAL_FD
-from splitbrain.harness.errors import UsageError
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
@@ -38,6 +39,9 @@ from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
 
 SYSTEM, ENVIRONMENT = "system", "environment"
 """The persistent ids under which calls refer to this process's own adapter and connections."""
+
+REQUEST: Final = 0
+"""The number of a message that asks the harness for something, instead of answering one of its calls."""
 
 _MAX_MESSAGE_BYTES: Final = 1 << 30
 
@@ -68,6 +72,7 @@ class AdapterSide(AsyncioRuntime, Connections):
         self.system = System()
         self._locations: dict[Node, NodeLocation] = {}
         self._clients: dict[int, Client] = {}
+        self._requests: list[Future[object]] = []
 
     async def load(self, settings: AdapterSettings) -> None:
         self._locations = {location.name: attach_runner(location, _run_command) for location in settings.locations}
@@ -89,19 +94,20 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     # -- nodes
 
-    def _get_arguments(self, node: Node) -> tuple[NodeLocation, list[NodeLocation]]:
-        return self._locations[node], list(self._locations.values())
+    def _update_location(self, location: NodeLocation) -> tuple[NodeLocation, list[NodeLocation]]:
+        """Take note of a node, which may have a new member, and return the adapter's arguments for it."""
+        self._locations[location.name] = attach_runner(location, _run_command)
+        return self._locations[location.name], list(self._locations.values())
 
-    async def read_setup(self, node: Node) -> NodeSetup:
-        arguments = self._get_arguments(node)
+    async def read_setup(self, location: NodeLocation) -> NodeSetup:
+        arguments = self._update_location(location)
         files, variables = (dict(self.system.described(name, *arguments)) for name in ("files", "variables"))
         return NodeSetup(files, variables, read_setup_commands(self.system, *arguments))
 
     async def read_commands(self, location: NodeLocation, is_upgraded: bool) -> tuple[Commands, Any]:
-        """Return the commands of a node, which may have a new member, and their variables."""
-        self._locations[location.name] = attach_runner(location, _run_command)
+        """Return the commands of a node, and their variables."""
         read = read_upgraded_commands if is_upgraded else read_start_commands
-        arguments = self._get_arguments(location.name)
+        arguments = self._update_location(location)
         return read(self.system, *arguments), dict(self.system.described("variables", *arguments))
 
     # -- clients and faults
@@ -119,16 +125,30 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     @cached_property
     def _fault_methods(self) -> FaultMethods:
-        return FaultMethods(self, self.system)
+        return FaultMethods(self, self.system, self._request)
 
     async def call_fault(self, name: str, method: str, node: Node) -> object:
         return await self._fault_methods.call(name, method, node)
 
+    def _request(self, *arguments: object) -> object:
+        """Have the harness call `CustomFaultCalls.control`, and block this thread until it has."""
+        self._requests.append(future := Future[object]())
+        self._harness.send(pickle.dumps((REQUEST, (len(self._requests) - 1, *arguments))))
+        return future.result()
+
+    async def complete_request(self, number: int, result: object, error: str | None) -> None:
+        future = self._requests[number]
+        future.set_result(result) if error is None else future.set_exception(EnvironmentFailure(error))
+
     # -- calls from the harness
+
+    @cached_property
+    def _harness(self) -> socket.socket:
+        return socket.socket(fileno=FIRST_VIRTUAL_FD)
 
     async def serve(self) -> None:
         """Answer calls concurrently, until the harness kills this process."""
-        loop, harness = asyncio.get_running_loop(), socket.socket(fileno=FIRST_VIRTUAL_FD)
+        loop, harness = asyncio.get_running_loop(), self._harness
 
         async def answer(number: int, call: bytes) -> None:
             try:

@@ -13,7 +13,7 @@ import os
 import shutil
 import stat
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
@@ -147,14 +147,16 @@ class HostDisk:
         self._state = self._state._replace(damage_id=str(self._loop.now_ns), damage=losses)
         self._create_mirror()
 
-    def wipe(self) -> None:
-        """Remove all files. The host's processes must have ended."""
+    @contextmanager
+    def maintenance(self) -> Iterator[None]:
+        """Let the harness change the files, durably. The host's processes must have ended."""
         is_tracked = self.mirror is not None
         self.close()
-        shutil.rmtree(self._directory, ignore_errors=True)
-        self._directory.mkdir()
-        if is_tracked:
-            self._create_mirror()
+        try:
+            yield
+        finally:
+            if is_tracked:
+                self._create_mirror()
 
     def measure(self) -> tuple[DiskCounts, DiskLayerState]:
         if self.mirror is None:

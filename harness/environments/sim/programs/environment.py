@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 import shutil
 import sys
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Final, TypeVar, TypeVarTuple
@@ -27,8 +28,9 @@ from splitbrain.harness.environments.base import (
     Origin,
     OutputRange,
     Pair,
+    Shutdown,
 )
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.environments.real.runtime import boot_id
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.programs import support
@@ -48,8 +50,9 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import Commands, defines_upgrade_command, format_commands
+from splitbrain.harness.systems.damage import DamagedNodes
 from splitbrain.harness.systems.fault_lifecycle import CustomFaultCalls
-from splitbrain.harness.systems.membership import Members, next_member_name
+from splitbrain.harness.systems.membership import create_members, next_member_name
 from splitbrain.harness.systems.timeouts import read_timeouts
 
 T = TypeVar("T")
@@ -60,7 +63,7 @@ _SUBNET: Final = "192.0.2"
 _CLIENTS_ADDRESS: Final = f"{_SUBNET}.254"
 _SCRATCH_PREFIX = "splitbrain-sim-"
 _TRAFFIC_SAMPLE_S: Final = 0.25
-_SHUTDOWN_TIMEOUT_S, _SHUTDOWN_POLL_S = 30.0, 0.01
+_UPGRADE_TIMEOUT_S, _SHUTDOWN_POLL_S = 30.0, 0.01
 _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
 
 _PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
@@ -96,8 +99,10 @@ class ProgramEnvironment(SimulatedEnvironment):
         self._notify_log: Callable[[Node, str, str], None] = lambda node, pattern, line: None
         self._searches: dict[Node, StrayData] = {}
         self.stray_data: StrayDataSearch = StrayDataSearch(self._search, self._opened_files.list_written, system.logs)
-        self.members = Members(self, system)
-        self.custom_faults = CustomFaultCalls(self, partial(self._call_own, AdapterSide.call_fault))
+        self.members, self.damaged = create_members(self, system), DamagedNodes(self, system)
+        self.custom_faults: CustomFaultCalls = CustomFaultCalls(
+            self, system, partial(self._call_own, AdapterSide.call_fault)
+        )
         if not defines_upgrade_command(system):
             self.capabilities -= {Capability.UPGRADE}
 
@@ -129,15 +134,13 @@ class ProgramEnvironment(SimulatedEnvironment):
         except EscapeError as escape:
             raise build_refusal("the adapter", escape) from None
         self._resources.callback(self._kill_all)
+        self._adapter.on_request = lambda *request: self.spawn(self._control_node(*request))
         locations = [node.location for node in self._nodes.values()]
         calls = tuple(self._system.workload_calls)
         settings = AdapterSettings(self._system_name, self._keywords, read_timeouts(self._system), locations, calls)
         await self._describe(AdapterSide.load, settings)
-        for name, node in self._nodes.items():
-            files, variables, commands = await self._describe(AdapterSide.read_setup, name)
-            node.write_files(files)
-            for command in commands:
-                await node.run_setup_command(command, variables, self._system.startup_timeout_s)
+        for name in self.nodes:
+            await self.prepare(name)
         for name in self.nodes:
             await self.start(name)
 
@@ -223,6 +226,14 @@ class ProgramEnvironment(SimulatedEnvironment):
     async def _call_own(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
         return await self._adapter.call_own(method, *arguments)
 
+    async def _control_node(self, number: int, *request: Any) -> None:  # noqa: ANN401
+        """Carry out `NodeLocation.stop` or the like for a custom fault, and send it the outcome."""
+        try:
+            result, error = await self.custom_faults.control(*request), None
+        except EnvironmentFailure as failure:
+            result, error = None, str(failure)
+        await self._call_own(AdapterSide.complete_request, number, result, error)
+
     async def _describe(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
         """Return the result of a method that has no timeout of its own, since it is not meant to wait."""
         future, timeout_s = self._adapter.begin_call(method, self, *arguments), self._system.startup_timeout_s
@@ -245,17 +256,17 @@ class ProgramEnvironment(SimulatedEnvironment):
         node.start(commands, variables)
         return commands
 
-    async def stop(self, node: Node) -> None:
+    async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
+        was_running, deadline_ns = bool(self._nodes[node].programs), self.now_ns() + int(timeout_s * 1e9)
         self._nodes[node].terminate()
-        deadline_ns = self.now_ns() + int(_SHUTDOWN_TIMEOUT_S * 1e9)
         while self._nodes[node].programs and self.now_ns() < deadline_ns:
             await self.sleep(_SHUTDOWN_POLL_S)
-        self._nodes[node].kill()
+        return Shutdown(was_running, self._nodes[node].kill())
 
     async def upgrade(self, node: Node) -> str | None:
         if self._nodes[node].is_upgraded:
             return None
-        await self.stop(node)
+        await self.stop(node, _UPGRADE_TIMEOUT_S)
         self._nodes[node].is_upgraded = True
         return format_commands(await self._start(self._nodes[node]))
 
@@ -280,10 +291,52 @@ class ProgramEnvironment(SimulatedEnvironment):
     async def slow(self, node: Node, share: float) -> None:
         self._nodes[node].host.stopped_share = share
 
-    async def wipe(self, node: Node) -> None:
+    # -- data and members
+
+    async def clear(self, node: Node) -> int:
         target = self._nodes[node]
         target.kill()
-        target.host.disk.wipe()
+        with _as_failure(node), target.host.disk.maintenance():
+            return target.data_files.clear()
+
+    async def prepare(self, node: Node) -> None:
+        target = self._nodes[node]
+        files, variables, commands = await self._describe(AdapterSide.read_setup, target.location)
+        with target.host.disk.maintenance():
+            target.write_files(files)
+            for command in commands:
+                await target.run_setup_command(command, variables, self._system.startup_timeout_s)
+
+    async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
+        with _as_failure(node):
+            return self._nodes[node].data_files.find(kind, pattern, self._spared)
+
+    async def copy_files(self, node: Node, pattern: str) -> None:
+        with _as_failure(node):
+            self._nodes[node].data_files.save_copies(pattern)
+
+    async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
+        target = self._nodes[node]
+        target.kill()
+        with _as_failure(node), target.host.disk.maintenance():
+            return target.data_files.damage(kind, pattern, seed, self._spared)
+
+    @property
+    def _spared(self) -> list[str]:
+        return [posixpath.relpath(log, "data") for log in self._system.logs]
+
+    async def read_file(self, node: Node, name: str) -> bytes:
+        with _as_failure(node):
+            return (self._nodes[node].host.directory / name).read_bytes()
+
+    async def write_file(self, node: Node, name: str, data: bytes) -> None:
+        host = self._nodes[node].host
+        with _as_failure(node), nullcontext() if self._nodes[node].programs else host.disk.maintenance():
+            (host.directory / name).write_bytes(data)
+
+    async def wipe(self, node: Node) -> None:
+        target = self._nodes[node]
+        await self.clear(node)
         target.location = replace(target.location, member=next_member_name(target.location.member or node))
 
     def member(self, node: Node) -> tuple[str, str]:
@@ -334,6 +387,9 @@ class ProgramEnvironment(SimulatedEnvironment):
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
         return self._nodes[node].exits
 
+    async def count_printed_bytes(self, node: Node) -> int:
+        return self._nodes[node].host.output.size
+
     async def last_log_line(self, node: Node) -> str | None:
         return next(reversed(self._nodes[node].host.output.list_last_lines()), None)
 
@@ -360,6 +416,15 @@ class ProgramEnvironment(SimulatedEnvironment):
         for pattern in self._log_patterns:
             if re.search(pattern, line.text):
                 self._notify_log(host, pattern, line.text)
+
+
+@contextmanager
+def _as_failure(node: Node) -> Iterator[None]:
+    """Report an error of a node's files as an agent would."""
+    try:
+        yield
+    except OSError as error:
+        raise EnvironmentFailure(f"{node}: {error.strerror or error}") from error
 
 
 def _find_library_versions(paths: Iterable[str]) -> dict[str, str]:

@@ -12,7 +12,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit, Slowdown
+from splitbrain.harness.agent.data_files import DataFiles
+from splitbrain.harness.agent.measurements import CRASH_SIGNALS, NO_ROLE, ProcessExit, Slowdown
 from splitbrain.harness.agent.panics import MAX_OUTPUT_BYTES, add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.environments.base import DiskSetting, NodeObservation, OutputRange
@@ -35,6 +36,7 @@ class ProgramNode:
     def __init__(self, host: Host, index: int, location: NodeLocation) -> None:
         self.host = host
         self.location = location
+        self.data_files = DataFiles(host.directory)
         self.programs: dict[str, Program] = {}
         self.roles: Sequence[str] = ()
         self.is_upgraded = False
@@ -108,7 +110,7 @@ class ProgramNode:
         """`start` is the size of the log when the program was started."""
         del self.programs[role]
         self._recorder.note_stop(self.host.name, role, describe_status(status))
-        if not self._is_stopping:
+        if not self._is_stopping or decode_exit_status(program.pid, status).code in CRASH_SIGNALS:
             output, now_ns = self.host.output, self._loop.now_ns
             size = min(max(0, output.size - start), MAX_OUTPUT_BYTES)
             text = os.pread(output.descriptor, size, output.size - size).decode(errors="replace")

@@ -27,7 +27,9 @@ from splitbrain.harness.environments.base import (
     DiskSetting,
     Node,
     NodeObservation,
+    Shutdown,
 )
+from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.environments.policy import IN_PROCESS
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, SimRuntime, Timeout
@@ -39,6 +41,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.systems.builtin.raft_tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS
+from splitbrain.harness.systems.damage import DamagedNodes
 from splitbrain.harness.systems.membership import Members, next_member_name
 from splitbrain.raft_impl.mutants import UnknownMutantError, find
 from splitbrain.raft_impl.node import NodeConfig
@@ -102,6 +105,7 @@ class SimEnvironment(SimulatedEnvironment):
         Capability.MEMORY,
         Capability.CPU_QUOTA,
         Capability.CUSTOM,
+        Capability.DATA,
         Capability.LOGS,
         Capability.UPGRADE,
     }
@@ -126,7 +130,7 @@ class SimEnvironment(SimulatedEnvironment):
         self._contacted: set[Node] = set()
         self._subscribers: dict[str, Callable[[Node, str, int], None]] = {}
         self._recording: Recording | None = None
-        self.members = Members(self, system)
+        self.members, self.damaged = Members(self, system), DamagedNodes(self, system)
 
     @classmethod
     def why_unavailable(cls) -> str | None:
@@ -193,8 +197,10 @@ class SimEnvironment(SimulatedEnvironment):
     async def start(self, node: Node) -> None:
         self.servers[node].start()
 
-    async def stop(self, node: Node) -> None:
+    async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
+        was_running = self.servers[node].is_running
         self.servers[node].stop()
+        return Shutdown(was_running)
 
     async def kill(self, node: Node) -> bool:
         was_running = self.servers[node].is_running

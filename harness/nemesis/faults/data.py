@@ -1,0 +1,193 @@
+"""Faults that destroy a node's data for good: `wipe` and `damage`. The node is killed, and at once started again.
+
+Few systems promise to survive them, so `all` never selects them. `systems.damage` follows the nodes afterwards.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Mapping, Sequence
+from random import Random
+from typing import ClassVar, Final
+
+from splitbrain.harness.agent.data_files import ALL_FILES, DELETE, FLIP, KINDS, ROLLBACK, TRUNCATE, is_glob
+from splitbrain.harness.environments.base import Capability, FaultActions, Node
+from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.history import Evidence
+from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
+from splitbrain.harness.nemesis.targets import (
+    MINORITY_TARGETS,
+    TARGET_WEIGHTS,
+    ClusterView,
+    NoTargetError,
+    choose_nodes,
+)
+
+FILE: Final = "file"
+
+_BAD_GLOB = f"{FILE}= takes a pattern for files below node.data, such as wal/*.log or **/*.db"
+
+_COPY_AGE_S = 1.0
+"""How long a node writes between its first copy and a rollback. Later ones go back to the previous fault."""
+
+
+class LostData(Injection, frozen=True):
+    """Undoing this repairs nothing. It waits until the nodes have been started, and replaces those that refuse."""
+
+    measure: ClassVar[str]
+
+    async def apply(self, environment: FaultActions) -> Mapping[Node, str | None]:
+        async def hit(node: Node) -> str | None:
+            try:
+                return await self._destroy(environment, node)
+            finally:
+                environment.damaged.restart(node, is_empty=isinstance(self, Wiped))
+
+        await self._require_files(environment)
+        return await environment.on_all(self.nodes, hit)
+
+    @abstractmethod
+    async def _require_files(self, environment: FaultActions) -> None:
+        """Raise `NoTargetError` if a node has nothing that the fault would change."""
+
+    @abstractmethod
+    async def _destroy(self, environment: FaultActions, node: Node) -> str | None:
+        """Kill the node and change its files. Return what has changed, if anything."""
+
+    async def undo(self, environment: FaultActions) -> None:
+        environment.damaged.repair(self.nodes)
+
+    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
+        return environment.damaged.find_unfinished_repair()
+
+    def evidence(self, observed: Observations) -> Evidence | None:
+        changes = {node: change for node, change in (observed.hit or {}).items() if change}
+        return build_process_evidence(changes, self.measure, self.nodes, observed.older_listeners(self.nodes))
+
+    def undo_evidence(self, observed: Observations) -> Evidence:
+        return {"afterwards": {node: _describe_fate(node, observed) for node in self.nodes}}
+
+    def remains(self, observed: Observations) -> str | None:
+        return None
+
+
+def _describe_fate(node: Node, observed: Observations) -> str:
+    now = observed.now.nodes[node]
+    if now.member != observed.before.nodes[node].member:
+        return f"did not recover, and was replaced by {now.member}"
+    return "has exited" if now.pid is None else "answers" if node in observed.now.statuses else "does not answer yet"
+
+
+class Wiped(LostData, frozen=True):
+    measure = "wiped"
+
+    def describe(self) -> str:
+        return ", ".join(self.nodes)
+
+    async def _require_files(self, environment: FaultActions) -> None:
+        if empty := await _list_nodes_without_files(environment, self.nodes, DELETE, ALL_FILES):
+            raise NoTargetError(f"{', '.join(empty)} has no file in node.data")
+
+    async def _destroy(self, environment: FaultActions, node: Node) -> str | None:
+        count = await environment.clear(node)
+        return f"{count} file{'s' * (count > 1)}" if count else None
+
+
+class Damaged(LostData, frozen=True):
+    """`seed` chooses the file and the place in it. The defaults let the record of a custom `damage` be read."""
+
+    measure = "damaged"
+
+    kind: str = FLIP
+    file: str = ALL_FILES
+    seed: int = 0
+
+    def __post_init__(self) -> None:
+        if self.kind not in KINDS or not is_glob(self.file):
+            raise ValueError(f"kind must be one of {', '.join(KINDS)}, and {_BAD_GLOB}")
+
+    def describe(self) -> str:
+        return f"{self.kind} {self.file} on {', '.join(self.nodes)}"
+
+    async def apply(self, environment: FaultActions) -> Mapping[Node, str | None]:
+        changes = await LostData.apply(self, environment)
+        if self.kind == ROLLBACK:
+            await self._copy_files(environment)
+        return changes
+
+    async def _copy_files(self, environment: FaultActions) -> None:
+        await environment.on_all(environment.nodes, lambda node: environment.copy_files(node, self.file))
+
+    async def _require_files(self, environment: FaultActions) -> None:
+        lacking = await _list_nodes_without_files(environment, self.nodes, self.kind, self.file)
+        if lacking and self.kind == ROLLBACK:
+            await self._copy_files(environment)
+            await environment.sleep(_COPY_AGE_S)
+            lacking = await _list_nodes_without_files(environment, self.nodes, self.kind, self.file)
+        if lacking:
+            raise NoTargetError(f"{', '.join(lacking)} has no file {self.file} that {self.kind} would change")
+
+    async def _destroy(self, environment: FaultActions, node: Node) -> str | None:
+        return await environment.damage_file(node, self.kind, self.file, self.seed + self.nodes.index(node))
+
+
+async def _list_nodes_without_files(
+    environment: FaultActions, nodes: Sequence[Node], kind: str, pattern: str
+) -> list[Node]:
+    files = await environment.on_all(nodes, lambda node: environment.find_files(node, kind, pattern))
+    return [node for node in nodes if not files[node]]
+
+
+class DataFault(NodeFault, frozen=True, kw_only=True):
+    requires = "data directories that the run has created"
+    may_break = "the node's data, for the rest of the run"
+    capability = Capability.DATA
+    choices = {"target": {target: weight * (target in MINORITY_TARGETS) for target, weight in TARGET_WEIGHTS.items()}}
+    is_in_all = False
+    holds_nodes = seen_in_status = loses_data = is_undone_in_background = True
+    pace = (0.5, 1.5)
+
+    def _choose_nodes(self, view: ClusterView, random: Random) -> tuple[Node, ...]:
+        """Return the targets. Unless the user wants more, they are a minority, even with the `unverified` nodes."""
+        if view.named or self.target in ("majority", "all"):
+            return choose_nodes(self.target, view, random)
+        room = max(1, (len(view.nodes) - 1) // 2) - len(view.unverified)
+        nodes = choose_nodes(self.target, view if room > 0 else view.without({*view.nodes} - view.unverified), random)
+        intact = [node for node in nodes if node not in view.unverified]
+        return tuple(node for node in nodes if node not in intact[max(room, 0) :])
+
+
+class WipeFault(DataFault, frozen=True, kw_only=True):
+    name = "wipe"
+    about = "kills the node, and restarts it with an empty data directory, after its setup commands"
+    proof = "the number of deleted files, and no older process listens on the node's port"
+    skipped_hint = "the program may keep no files under node.data"
+    injection = Wiped
+
+    def resolve(self, view: ClusterView, random: Random) -> Wiped:
+        return Wiped(self._choose_nodes(view, random))
+
+
+class DamageFault(DataFault, frozen=True, kw_only=True):
+    name = "damage"
+    about = "kills the node, and restarts it with one file truncated, deleted or rolled back, or with a flipped bit"
+    proof = "the file and what was done to it, and no older process listens on the node's port"
+    skipped_hint = f"no file under node.data may match {FILE}="
+    choices = {"kind": {TRUNCATE: 3, FLIP: 3, DELETE: 1, ROLLBACK: 2}, **DataFault.choices}
+    text_parameters = {FILE: "wal/*.log"}
+    injection = Damaged
+
+    kind: str = FLIP
+    file: str = ALL_FILES
+
+    @classmethod
+    def find_problem(cls, request: Mapping[str, object]) -> str | None:
+        """Accept a request without a kind too, since it may be for a custom fault of this name."""
+        return cls.find_conflict(request) or super().find_problem({"kind": FLIP, **request})
+
+    @classmethod
+    def find_conflict(cls, request: Mapping[str, object]) -> str | None:
+        return None if is_glob(request.get(FILE, ALL_FILES)) else _BAD_GLOB
+
+    def resolve(self, view: ClusterView, random: Random) -> Damaged:
+        return Damaged(self._choose_nodes(view, random), self.kind, self.file, random.getrandbits(32))

@@ -1,0 +1,36 @@
+"""Which of the faults that need the system's help an adapter supports, going by the methods that it defines."""
+
+from __future__ import annotations
+
+from splitbrain.harness.environments.capabilities import Capability
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.checks import accepts_arguments
+
+MEMBER_METHODS = ADD, REMOVE = ("add_member", "remove_member")
+
+
+def find_lacking(system: System | type[System]) -> frozenset[Capability]:
+    """Return `lacks`, without the faults for whose methods the adapter has a definition.
+
+    A subclass can set `lacks` again, to turn off a fault whose methods it only inherits.
+    """
+    cls = system if isinstance(system, type) else type(system)
+    methods = {
+        Capability.MEMBERSHIP: MEMBER_METHODS if changes_singly(cls) else ("change_members",),
+        Capability.TRANSFER: ("transfer",),
+    }
+    younger = cls.__mro__[: 1 + next(index for index, base in enumerate(cls.__mro__) if "lacks" in vars(base))]
+    defined = {name for base in younger if base is not System for name, value in vars(base).items() if value}
+    return frozenset(system.lacks) - {capability for capability in methods if defined & {*methods[capability]}}
+
+
+def changes_singly(system: System | type[System]) -> bool:
+    """Return whether `add_member` and `remove_member` change the members, instead of `change_members`."""
+    cls = system if isinstance(system, type) else type(system)
+    return cls.change_members is System.change_members and len(list_member_methods(cls)) == len(MEMBER_METHODS)
+
+
+def list_member_methods(system: type[System]) -> list[str]:
+    """Return those of `MEMBER_METHODS` that the adapter defines. An older one may use the names for something else."""
+    defined = [name for name in MEMBER_METHODS if getattr(system, name) is not getattr(System, name)]
+    return [name for name in defined if callable(getattr(system, name)) and accepts_arguments(system, name, 2)]
