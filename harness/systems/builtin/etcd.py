@@ -5,18 +5,21 @@ Clients speak etcd's JSON gateway (https://etcd.io/docs/v3.4/dev-guide/api_grpc_
 
 from __future__ import annotations
 
+import random
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPException
 from typing import ClassVar, TypeVar
 
 from msgspec import Struct, field, json
 
+from splitbrain.harness.environments.base import Connections
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import cas_objects, values
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
+from splitbrain.harness.systems.faults import Fault, SkipFault
 from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
@@ -24,7 +27,33 @@ _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation"
 _FREQUENT_SNAPSHOTS = ("--snapshot-count=50", "--max-snapshots=2", "--max-wals=2")
 _FAST_ELECTIONS = ("--heartbeat-interval=50", "--election-timeout=500")  # half the defaults
 
+_ADMIN_TIMEOUT_S = 1.0
+
 T = TypeVar("T")
+
+
+class Compact(Fault):
+    """Discard all revisions but the current one, on every node."""
+
+    def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        try:
+            revision = _post(node, "maintenance/status", _Status).header.revision
+            _post(node, "kv/compaction", object, revision=revision, physical=True)
+        except (OSError, HTTPException) as error:  # the node has no majority, or nothing has changed
+            raise SkipFault(error) from error
+        return f"up to revision {revision}"
+
+
+class Defrag(Fault):
+    """Rewrite the node's database file without its free pages."""
+
+    def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        try:
+            before = _post(node, "maintenance/status", _Status).db_size
+            _post(node, "maintenance/defragment", object)
+            return f"from {before} to {_post(node, 'maintenance/status', _Status).db_size} bytes"
+        except (OSError, HTTPException) as error:
+            raise SkipFault(error) from error
 
 
 class Etcd(InstalledSystem):
@@ -53,18 +82,21 @@ class Etcd(InstalledSystem):
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
     election = b"became leader at term"
+    faults: ClassVar[Sequence[object]] = (Compact, Defrag)
 
     @classmethod
     def promised_isolation(cls, setting: str | None) -> str:
         return _ISOLATION_LEVELS[str(setting)]
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
-        clients, peers = f"http://{node.address}:{node.port}", f"http://{node.address}:{node.peer_port}"
-        cluster = ",".join(f"{peer.name}=http://{peer.address}:{peer.peer_port}" for peer in nodes)
+        clients, peers = f"http://{node.address}:{node.port}", _format_peer_url(node)
+        cluster = ",".join(f"{peer.name}={_format_peer_url(peer)}" for peer in nodes)
         return [
             *("etcd", "--name", node.name, "--data-dir", node.data, "--initial-cluster", cluster),
             *("--listen-client-urls", clients, "--advertise-client-urls", clients),
             *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
+            *(["--initial-cluster-state=existing"] if node.joins else []),
+            "--strict-reconfig-check=false",  # or members can change only after 5 s without any fault
             *(["--unsafe-no-fsync"] if self.tuning.get("sync") == "no" else []),
             *(_FREQUENT_SNAPSHOTS if self.tuning.get("snapshots") == "frequent" else ()),
             *(_FAST_ELECTIONS if self.tuning.get("elections") == "fast" else ()),
@@ -79,7 +111,25 @@ class Etcd(InstalledSystem):
         status = client.post("maintenance/status", _Status)
         client.close()
         leader = names.get(status.leader)
-        return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index)
+        return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index, members=(*names.values(),))
+
+    def add_member(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> None:
+        peer, member = _find_member(node, nodes)
+        if member is None:
+            _post(peer, "cluster/member/add", object, peerURLs=[_format_peer_url(node)])
+
+    def remove_member(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> None:
+        peer, member = _find_member(node, nodes)
+        if member is not None:
+            _post(peer, "cluster/member/remove", object, ID=member.id)
+
+    def transfer(self, environment: Connections, member: str, timeout_s: float) -> bool:  # type: ignore[override]
+        target = environment.location(member)
+        status = _post(target, "maintenance/status", _Status)
+        names = {other.id: other.name for other in _post(target, "cluster/member/list", _Members).members}
+        leader = environment.location(names[status.leader])
+        _post(leader, "maintenance/transfer-leadership", object, targetID=status.header.member_id)
+        return True
 
     def query_version(self, node: NodeLocation) -> str:
         with closing(EtcdClient(node, timeout_s=choose_socket_timeout_s(self))) as client:
@@ -93,6 +143,23 @@ class Etcd(InstalledSystem):
             guards_reads=guards_reads,
             timeout_s=choose_socket_timeout_s(self),
         )
+
+
+def _format_peer_url(node: NodeLocation) -> str:
+    return f"http://{node.address}:{node.peer_port}"
+
+
+def _post(node: NodeLocation, method: str, answer: type[T], **request: object) -> T:
+    with closing(EtcdClient(node, timeout_s=_ADMIN_TIMEOUT_S)) as client:
+        return client.post(method, answer, **request)
+
+
+def _find_member(node: NodeLocation, nodes: Sequence[NodeLocation]) -> tuple[NodeLocation, _Member | None]:
+    """Return another node that is up to date, and the member that it knows on `node`."""
+    peer = random.choice([other for other in nodes if other != node])
+    _post(peer, "kv/range", _Range, key=b"members")  # a linearizable read, because the list of members is a local one
+    members = _post(peer, "cluster/member/list", _Members).members
+    return peer, next((member for member in members if _format_peer_url(node) in member.peer_urls), None)
 
 
 class EtcdClient:
@@ -189,10 +256,16 @@ class _Transaction(Struct):
 class _Member(Struct):
     id: int = field(name="ID")
     name: str = ""
+    peer_urls: list[str] = field(default_factory=list, name="peerURLs")
 
 
 class _Members(Struct):
     members: list[_Member]
+
+
+class _Header(Struct, frozen=True):
+    member_id: int = 0
+    revision: int = 0
 
 
 class _Status(Struct, rename="camel"):
@@ -200,3 +273,5 @@ class _Status(Struct, rename="camel"):
     raft_index: int
     leader: int = 0
     version: str = ""
+    db_size: int = 0
+    header: _Header = _Header()
