@@ -43,6 +43,7 @@ nav:
       - Look for unknown bugs: explore.md
       - Choose a workload: workloads.md
       - Inject faults: faults.md
+      - Stop, wipe and replace nodes: nodes.md
       - Cut power and skew clocks: disks-and-clocks.md
       - Check histories: checking.md
       - Check your own logs: mappings.md
