@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
-import secrets
 import signal
 import subprocess
 import sys
@@ -13,16 +11,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from splitbrain.harness.environments.docker import resources
-from splitbrain.harness.environments.docker.engine import DockerEngine
-from splitbrain.harness.environments.docker.node_image import ensure_node_image
-from splitbrain.harness.environments.docker.resources import RUN_LABEL
-from splitbrain.harness.environments.local.environment import LocalEnvironment
 from support import SUPPORT
-from support.environment_setup import NODES
-from support.failpoint_store import SERVER
-from support.leftovers import on_engine
-from support.sshd import hosts_option
 from support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("own_home")]
@@ -48,61 +37,6 @@ def run_words(store, nemesis, *more, system=ADAPTER, seconds=4):
 
 def read_results(run):
     return json.loads((run / "results.json").read_text())
-
-
-@pytest.fixture
-def local():
-    if (reason := LocalEnvironment.why_unavailable()) is not None:
-        pytest.skip(reason)
-    return LOCAL
-
-
-@pytest.fixture
-def docker():
-    return ("--env", "docker", "--nodes", "3")
-
-
-@pytest.fixture
-def ssh(machines_in_containers):
-    return ("--env", "ssh", "--hosts", hosts_option(machines_in_containers), *machines_in_containers["n1"].options())
-
-
-@pytest.fixture
-def attach():
-    """Start the store in containers as somebody else would."""
-    image = asyncio.run(ensure_node_image(DockerEngine(), print, None))
-    run = f"splitbrain-test-{secrets.token_hex(4)}"
-
-    def start(client):
-        subnet = resources.create_network(client, run, None, internal=True)
-        for index, node in enumerate(NODES):
-            endpoint = {run: client.api.create_endpoint_config(ipv4_address=str(subnet[11 + index]))}
-            container = client.containers.create(
-                image,
-                entrypoint=["python3", "-c", SERVER, "7000"],
-                name=f"{run}-{node}",
-                labels={RUN_LABEL: run},
-                network=run,
-                networking_config=endpoint,
-                working_dir="/tmp",
-            )
-            container.start()
-
-    def remove(client):
-        for _, find, remove_one in resources.RESOURCE_KINDS:
-            for name in find(client, run):
-                remove_one(client, name)
-
-    def are_listening(client):
-        probe = ["python3", "-c", "import socket; socket.create_connection(('127.0.0.1', 7000))"]
-        return all(client.containers.get(f"{run}-{node}").exec_run(probe).exit_code == 0 for node in NODES)
-
-    try:
-        on_engine(start)
-        eventually("the store listens", lambda: on_engine(are_listening), DEADLINE_S)
-        yield ("--env", "attach", "--hosts", ",".join(f"{node}=container:{run}-{node}" for node in NODES))
-    finally:
-        on_engine(remove)
 
 
 @pytest.mark.parametrize(

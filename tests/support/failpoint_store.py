@@ -167,3 +167,16 @@ class CrashesOnShutdown(FailpointStore):
 
     def upgrade_command(self, node, nodes):
         return super().command(node, nodes)
+
+
+class StopNeighbour(Fault):
+    def start(self, node, nodes):
+        return nodes[nodes.index(node) - 1].stop()
+
+
+class Stoppable(FailpointStore):
+    faults = (StopNeighbour,)
+
+
+class StoppableService(Stoppable):
+    service = "store"

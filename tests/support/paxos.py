@@ -1,6 +1,7 @@
 """Adapters of `paxos_server`, for tests of the faults that stop, wipe, damage, add and remove nodes."""
 
 import json
+import os
 import socket
 import time
 from contextlib import suppress
@@ -152,7 +153,7 @@ def is_listening(node):
 
 
 class Members(Paxos):
-    """A removed node crashes. Its own log shows how each node was started."""
+    """A removed node crashes. The log shows how each node was started."""
 
     def setup_commands(self, node, nodes):
         return [[node.python, "-c", f"print('joins: {node.joins}')"]]
@@ -167,6 +168,14 @@ class Members(Paxos):
 
     def transfer(self, environment, member, timeout_s):
         return call(environment.location(member), "status")
+
+
+class Everything(Members):
+    faults = Controlled.faults
+
+
+class EverythingInImage(Everything):
+    image = os.environ.get("PAXOS_IMAGE")
 
 
 class LateMembers(Members):

@@ -83,6 +83,14 @@ def test_a_unit_is_started_killed_and_paused_and_becomes_what_it_was(systemd: Pa
     assert is_active()
 
 
+def test_a_unit_is_shut_down_by_systemd_which_does_not_replace_it(systemd: Path, directory: Path) -> None:
+    subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)
+    service = SystemdService("demo", directory)
+    service.terminate()
+    assert service.state() is None
+    assert clean(directory)[0] == "start of demo"
+
+
 def test_a_unit_that_was_not_running_is_stopped_in_the_end(systemd: Path, directory: Path) -> None:
     service = SystemdService("demo", directory)
     assert service.state() is None
