@@ -20,6 +20,7 @@ WORKLOADS: OpenRegistry[Workload] = OpenRegistry(
         "set-full": "splitbrain.harness.workloads.set:SetFull",
         "queue": "splitbrain.harness.workloads.queue:Queue",
         "total-queue": "splitbrain.harness.workloads.queue:TotalQueue",
+        "at-least-once-queue": "splitbrain.harness.workloads.queue:AtLeastOnceQueue",
         "counter": "splitbrain.harness.workloads.counter:Counter",
         "unique-ids": "splitbrain.harness.workloads.unique_ids:UniqueIds",
         "lock": "splitbrain.harness.workloads.lock:Lock",

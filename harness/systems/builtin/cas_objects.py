@@ -161,5 +161,16 @@ TRANSITIONS: Mapping[str, Transition] = {
     "transfer": _transfer,
     "balances": lambda balances: (balances, balances or {}),
 }
-WORKLOADS = ("set", "set-full", "queue", "total-queue", "counter", "unique-ids", "lock", "bank", "log")
+WORKLOADS = (
+    "set",
+    "set-full",
+    "queue",
+    "total-queue",
+    "at-least-once-queue",
+    "counter",
+    "unique-ids",
+    "lock",
+    "bank",
+    "log",
+)
 """The workloads that these transitions provide for a system with `read` and `cas`."""

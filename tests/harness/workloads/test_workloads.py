@@ -51,6 +51,7 @@ class Bench:
     """Clients of objects in memory. Each request and each reply takes a while, and one in thirty gets lost."""
 
     policy = VIRTUAL_TIME
+    is_healed = False
 
     def __init__(self, objects, seed, *, only_registers=False):
         self.loop, self.random, self.objects = Loop(), Random(seed), objects
@@ -85,7 +86,7 @@ class Bench:
 
     async def travel(self):
         await self.loop.sleep(self.random.expovariate(200))
-        if self.random.random() < 1 / 60:
+        if self.random.random() < 1 / 60 and not self.is_healed:
             raise Indefinite("lost")
 
     def verdict(self, name, path):
@@ -100,9 +101,11 @@ class Bench:
             await driver.drive(TimeLimit(SECONDS, workload.generator(PACE)))
             before = recorder.events()
             keys = unserved = workload.keys(before)
-            while unserved:
+            deadline_ns = self.now_ns() + 10**10  # a drain waits for lost elements until then
+            while unserved and self.now_ns() < deadline_ns:
                 await driver.drive(workload.final_generator(unserved, PACE))
                 unserved = workload.unserved(keys, recorder.events(len(before)))
+                self.is_healed = True  # or else enough dequeues would become indeterminate to explain any loss
 
         self.loop.run(main)
         recorder.close()
