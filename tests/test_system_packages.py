@@ -32,7 +32,7 @@ SKIP_SYNCS_AND_DOCS = (
 PREPARE = f"{ALLOW_SERVICES}; {HAVE_THE_REST}; {HAVE_ZOOKEEPER}; {SKIP_SYNCS_AND_DOCS}"
 TIMEOUT_S = 1200
 START = "service ssh start; cat /proc/[0-9]*/comm"
-ENABLED = "cd /etc/rc3.d; echo enabled: $(ls | grep -E '^S.*(etcd|redis|postgres|mariadb|rsync)')"
+ENABLED = "cd /etc/rc3.d; echo enabled: $(ls | grep -E '^S.*(etcd|redis|postgres|mariadb|rsync|rabbitmq)')"
 
 
 @pytest.mark.docker
@@ -59,6 +59,6 @@ def test_servers_that_tests_need_never_start_by_themselves() -> None:
     assert code == 0, output
     assert "installing:" in output
     assert "openssh-server" in output
-    servers = {"sshd", "etcd", "redis-server", "postgres", "nats-server", "mariadbd", "rsync"}
+    servers = {"sshd", "etcd", "redis-server", "postgres", "nats-server", "mariadbd", "rsync", "beam.smp", "epmd"}
     assert not servers & set(output.splitlines())
     assert output.endswith("enabled:\n")
