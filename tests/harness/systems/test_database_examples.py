@@ -1,4 +1,4 @@
-"""The Galera, MongoDB and MySQL examples: strict settings are consistent, and weak ones are not."""
+"""The Galera, MongoDB, MySQL and RabbitMQ examples: strict settings are consistent, and weak ones are not."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from support import ROOT
-from support.local_commands import run_test
+from support.local_commands import run_command, run_test
 
 pytestmark = pytest.mark.slow
 
@@ -56,3 +56,15 @@ def test_mysql(tmp_path, isolation, verdict):
     options = f"--nodes 1 --nemesis none --time-limit 5 --seed 1 --tuning logs=small,isolation={isolation}"
     results = run_test(tmp_path, ROOT / "examples" / "mysql" / "mysql.py", options)
     assert results["verdict"] == verdict, results["reason"]
+
+
+@pytest.mark.timeout(800)
+def test_rabbitmq(tmp_path):
+    if not os.path.exists("/usr/lib/rabbitmq/bin/rabbitmq-server"):
+        absent = pytest.fail if os.environ.get("CI") else pytest.skip
+        absent("no RabbitMQ: make test-setup installs it where it runs as root")
+    adapter = ROOT / "examples" / "rabbitmq" / "rabbitmq.py"
+    tried = run_command(tmp_path, "try", adapter)
+    assert tried.returncode == 0, tried.stdout + tried.stderr
+    results = run_test(tmp_path, adapter, "--nemesis partition,kill --interval 10 --time-limit 30 --seed 1")
+    assert results["verdict"] == "valid", results["reason"]
