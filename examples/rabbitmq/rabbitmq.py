@@ -28,6 +28,7 @@ ERLANG_OPTIONS = "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none -setcookie splitb
 class RabbitMQ(System):
     about = "a RabbitMQ cluster with quorum queues"
     workloads = ["at-least-once-queue"]
+    settings = {"queues": ["100", "0"]}  # how many are declared before the faults; clients declare the others
     packages = ["rabbitmq-server"]
     port = 5672
     operation_timeout_s = 2
@@ -62,6 +63,11 @@ class RabbitMQ(System):
         for node in nodes:
             connect(node, self.status_timeout_s).close()
         nodes[0].run(f"{BIN}/rabbitmqctl", "await_online_nodes", len(nodes), "--timeout", 10)
+        # RabbitMQ 3.10 may never restart the replicas of a queue that was declared just before all nodes were killed.
+        with connect(nodes[0], self.status_timeout_s) as connection:
+            client = Client(connection)
+            for key in range(int(self.tuning["queues"])):
+                client.queue(key)
 
     def status(self, node, nodes):
         connect(node, self.status_timeout_s).close()

@@ -66,5 +66,6 @@ def test_rabbitmq(tmp_path):
     adapter = ROOT / "examples" / "rabbitmq" / "rabbitmq.py"
     tried = run_command(tmp_path, "try", adapter)
     assert tried.returncode == 0, tried.stdout + tried.stderr
-    results = run_test(tmp_path, adapter, "--nemesis partition,kill --interval 10 --time-limit 30 --seed 1")
+    options = "--nemesis partition,kill --interval 10 --time-limit 40 --concurrency 30 --seed 1"
+    results = run_test(tmp_path, adapter, options)
     assert results["verdict"] == "valid", results["reason"]
