@@ -21,6 +21,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Identity, plain_words, without_details
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.test import Test
+from splitbrain.harness.workloads.base import Workload
 
 
 class _SearchContext(NamedTuple):
@@ -32,16 +33,23 @@ class _SearchContext(NamedTuple):
 
 
 def check_history(
-    test: Test, events: Sequence[Event], ends_ns: Sequence[int], on_violation: Callable[[], None]
+    test: Test,
+    events: Sequence[Event],
+    ends_ns: Sequence[int],
+    on_violation: Callable[[], None],
+    is_cut_short: bool = False,
 ) -> Check:
     """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid.
 
     The search for further kinds of violation then gets its own time limit. The verdict is unknown if the checker
-    crashes, or if replies do not fit the model. `ends_ns` has the end of each main phase.
+    crashes, or if replies do not fit the model. `ends_ns` has the end of each main phase. In a history that
+    `is_cut_short`, only those violations count that no further operations could have explained.
     """
     try:
         history = History.of_events(events, HISTORY)
         result = _run_workload_check(test, history, test.check_limit_s)
+        if is_cut_short and result.verdict is Verdict.INVALID and _may_still_become_valid(test, history):
+            return Check(Verdict.UNKNOWN, "the final operations did not take place on a healed cluster", result.reason)
     except ModelError as error:  # replies that do not fit the model
         return Check(Verdict.UNKNOWN, str(error))
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
@@ -55,6 +63,14 @@ def check_history(
         meter = Meter(Budget(seconds=test.check_limit_s))
         check = _describe_failures(result, history, _SearchContext(test, meter, fault_times))
     return check if result.isolation is None else replace(check, isolation=result.isolation)
+
+
+def _may_still_become_valid(test: Test, history: History) -> bool:
+    """Return whether an invalid history is only so if it is complete, like that of a queue which was never drained."""
+    workload = test.new_workload()
+    if not workload.is_prefix_closed or type(workload).check_prefix is Workload.check_prefix:
+        return False
+    return workload.check_prefix(history, Budget(seconds=test.check_limit_s)).verdict is not Verdict.INVALID
 
 
 def _run_workload_check(test: Test, history: History, limit_s: float | None) -> Result:

@@ -119,8 +119,10 @@ def judge(
     cluster_checks = _check_cluster(test, observations, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
+    ends_ns, recovery = _list_main_phase_ends(test, observations), cluster_checks["recovery"].verdict
+    is_cut_short = recovery is Verdict.UNKNOWN and bool(observations.failure or observations.unrecovered)
     checks = {
-        "linearizable": check_history(test, events, _list_main_phase_ends(test, observations), on_violation),
+        "linearizable": check_history(test, events, ends_ns, on_violation, is_cut_short),
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": _check_requested_faults(test, observations, faults, events),

@@ -9,6 +9,9 @@ import pytest
 from splitbrain import Event
 from splitbrain.checkers import Budget, History
 from splitbrain.checkers.models.anomaly_names import AnomalyName
+from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.workloads.queue import AtLeastOnceQueue
 
 
@@ -41,7 +44,7 @@ def check(*rows):
         ([put(0), put(1), got(1), got(0), got(1), EMPTY], "valid"),
         ([put(1), EMPTY, got(1), EMPTY], "valid"),
         ([put(1, "info"), put(2, "info"), put(3, "fail"), got(1), EMPTY], "valid"),
-        ([put(1), UNANSWERED, EMPTY], "valid"),
+        ([put(1), UNANSWERED, EMPTY], "unknown"),
         ([], "unknown"),
         ([put(1), put(2), got(1)], "unknown"),
         ([EMPTY, put(1)], "unknown"),
@@ -82,7 +85,7 @@ def test_the_result_counts_each_redelivered_element_once(count):
         ([put(1)], [EMPTY, got(1)], False),
         ([put(1)], [EMPTY, got(1), EMPTY], True),
         ([put(1), got(1), EMPTY], [], False),
-        ([put(1), UNANSWERED], [EMPTY], True),
+        ([put(1), UNANSWERED], [EMPTY], False),  # that dequeue's consumer may hold it
         ([put(1, "info")], [EMPTY], True),
     ],
 )
@@ -106,3 +109,10 @@ def test_the_drain_waits_for_missing_elements(main, final, is_done):
 def test_a_prefix_is_invalid_only_for_an_unexpected_element(events, is_invalid):
     result = AtLeastOnceQueue().check_prefix(History.of_events(events), Budget())
     assert (result.verdict == "invalid") is is_invalid
+
+
+@pytest.mark.parametrize("workload", ["total-queue", "at-least-once-queue"])
+@pytest.mark.parametrize(("last", "verdict"), [(EMPTY, "unknown"), (got(2), "invalid")])
+def test_a_run_that_was_aborted_before_its_drain_shows_no_loss(workload, last, verdict):
+    test, events = define_case(seed=1, workload=workload), events_of([put(1), last])
+    assert judge(test, RunObservations(failure="n1 is gone"), events, None).verdict == verdict
