@@ -15,6 +15,7 @@ from splitbrain.harness.definition import node_names, with_schedule
 from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
+from splitbrain.harness.nemesis.faults.data import DataFault
 from splitbrain.harness.test import Test
 
 T = TypeVar("T")
@@ -122,7 +123,7 @@ def without_each_fault(test: Test) -> Iterator[Test]:
 def restrict_to_nodes(test: Test, remaining: Sequence[str]) -> Test:
     """Return the test on a subset of its nodes, renamed n1, n2 and so on. Clients keep their nodes if possible.
 
-    Faults that lose all their targets are dropped, and lasting faults choose new ones.
+    Faults that lose all their targets are dropped, and those that must hit a minority choose new ones.
     """
     nodes = node_names(len(remaining))
     names = dict.fromkeys(test.nodes) | dict(zip(remaining, nodes, strict=True))
@@ -133,11 +134,12 @@ def restrict_to_nodes(test: Test, remaining: Sequence[str]) -> Test:
             remaining.index(test.nodes[index]) if test.nodes[index] in remaining else index % len(remaining)
         )
 
-    # Five nodes tolerate losing two permanently, but three do not, so lasting faults choose new targets.
-    windows = [
-        replace(window, resolved=None if window.lasting else _rename_nodes(window.resolved, names))
-        for window in test.schedule or ()
-    ]
+    def resolve(window: FaultWindow) -> Any:  # noqa: ANN401 - JSON
+        """Five nodes tolerate losing two permanently, or their data, but three do not."""
+        is_permanent = window.lasting or issubclass(fault_type(window.fault), DataFault)
+        return None if is_permanent else _rename_nodes(window.resolved, names)
+
+    windows = [replace(window, resolved=resolve(window)) for window in test.schedule or ()]
     smaller = _reassign_clients(replace(test, nodes=nodes), client)
     return with_faults(smaller, [window for window in windows if window.resolved is None or window.resolved["nodes"]])
 

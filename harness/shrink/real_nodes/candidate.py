@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition import node_names, with_scenario
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.faults.data import DataFault
 from splitbrain.harness.nemesis.scenario import (
     ALL_NODES,
     ANY_NODE,
@@ -72,6 +73,11 @@ class PlannedFault(Struct, frozen=True):
     @property
     def is_lasting(self) -> bool:
         return self.item.endswith(":lasting")
+
+    @property
+    def needs_minority(self) -> bool:
+        """Whether the fault is impossible in a cluster that has no minority, or would make any such cluster fail."""
+        return self.is_lasting or self.item == "partition:bridge" or issubclass(fault_type(self.name), DataFault)
 
 
 class Candidate(Struct, frozen=True):
@@ -157,7 +163,7 @@ class Candidate(Struct, frozen=True):
             return self
         if count == 1 and any(fault_type(fault.name).needs_peers for fault in self.faults):
             return None
-        if count < SMALL_CLUSTER and any(fault.is_lasting or fault.item == "partition:bridge" for fault in self.faults):
+        if count < SMALL_CLUSTER and any(fault.needs_minority for fault in self.faults):
             return None
         faults = tuple(replace(fault, ranks=_scale_ranks(fault, self.nodes, count)) for fault in self.faults)
         return replace(self, nodes=count, clients=math.ceil(self.clients / self.nodes) * count, faults=faults)

@@ -96,6 +96,13 @@ def test_a_smaller_cluster_keeps_minorities_and_majorities(ranks, expected):
     assert starts(candidate.with_nodes(3)) == [f"pause on {expected}"]
 
 
+@pytest.mark.parametrize("item", ["wipe", "damage:flip"])
+def test_a_cluster_that_loses_data_keeps_a_minority(item):
+    candidate = Candidate(5, 10, 200, True, (PlannedFault(item, 0, 1, (1, 2)),))
+    assert starts(candidate.with_nodes(3)) == [f"{item} on follower1"]
+    assert candidate.with_nodes(2) is candidate.with_nodes(1) is None
+
+
 def test_a_recorded_partition_of_unknown_nodes_is_aimed_again():
     window = replace(cut(1, 2, ["n1"]), resolved={"nodes": ["n1"], "drops": {"n1": ["n0"], "n0": ["n1"]}})
     assert starts(RECORDING.to_candidate([window])) == ["partition:one"]
