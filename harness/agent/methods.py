@@ -43,7 +43,7 @@ from .network.rules import client_rules, counting_rules, drop_rules, loss_rules,
 from .network.shaping import Traffic
 from .processes.commands import NodeCommands
 from .processes.exec_supervisor import CommandResult
-from .processes.pid_file import Process
+from .processes.pid_file import Process, ProcessError
 from .processes.procfs import are_stopped, read_cpu_quota, read_process_state
 from .processes.supervisor import read_log, shorten_log
 from .processes.systemd import open_node_process
@@ -59,6 +59,7 @@ _LOG_FILE = "node.log"
 _LAST_KILL_FILE = "killed.json"
 _LAST_CHANGE_FILE = "changed.json"
 _COUNTING_CHAIN = "count"
+_EXIT_RECORD_S = 1.0
 
 Arguments = Mapping[str, Any]
 
@@ -330,6 +331,10 @@ class Agent:
         temporary.write_text(text, encoding="utf-8")
         temporary.replace(path)
 
+    def exists(self, name: str) -> bool:
+        """Return whether the node's directory has this file."""
+        return (self._directory / name).exists()
+
     def write_bytes(self, name: str, data: str) -> None:
         """Overwrite a file in the node's directory with data in base64. The file keeps its owner."""
         (self._directory / name).write_bytes(base64.b64decode(data))
@@ -476,6 +481,9 @@ class Agent:
 
     def endings(self) -> list[ProcessExit]:
         """Return the exits of the node's process that no agent caused, each with the last lines before it."""
+        if not self._node.tree():  # or an exit could be reported only after the fault that excuses it has ended
+            with suppress(ProcessError):
+                self._node.wait_for_exit_records(_EXIT_RECORD_S)
         return add_logged_output(self._node.unexpected_exits(), self._directory / _LOG_FILE)
 
     def last_words(self) -> str | None:

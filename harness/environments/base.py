@@ -618,8 +618,8 @@ class Machines(Runtime):
         """Return exactly how much the node has printed so far."""
         return (await self.sample_process(node)).log_bytes
 
-    async def read_file(self, node: Node, name: str) -> bytes:
-        """Return the content of a file in the node's directory."""
+    async def read_file(self, node: Node, name: str) -> bytes | None:
+        """Return the content of a file in the node's directory; None if there is no such file."""
         raise EnvironmentFailure(f"{node}: its files cannot be seen here")
 
     async def write_file(self, node: Node, name: str, data: bytes) -> None:

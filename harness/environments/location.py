@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import math
 import os
 import posixpath
@@ -152,7 +153,9 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
 
     def read_file(self, path: str | os.PathLike[str]) -> bytes:
         """In a custom fault: return the content of a file in `directory`, to which `path` may be relative."""
-        return cast(bytes, self._control("read_file", self._find_name(path)))
+        if (content := self._control("read_file", self._find_name(path))) is None:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), os.fspath(path))
+        return cast(bytes, content)
 
     def write_file(self, path: str | os.PathLike[str], content: bytes | str) -> None:
         """In a custom fault: create or overwrite a file in `directory`, to which `path` may be relative."""

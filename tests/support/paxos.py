@@ -76,6 +76,8 @@ class Offline(Fault):
 
     def start(self, node, nodes):
         stopped = node.stop()
+        with suppress(FileNotFoundError):
+            node.read_file("data/note")
         node.write_file(f"{node.data}/note", "written while down")
         return [stopped, node.stop(), node.read_file("data/note").decode()]
 

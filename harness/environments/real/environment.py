@@ -14,7 +14,7 @@ import threading
 import time
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from itertools import compress
 from pathlib import Path, PurePosixPath
@@ -711,14 +711,17 @@ class AgentEnvironment(AsyncioRuntime, Environment):
     async def sample_process(self, node: Node) -> ProcessSample:
         return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
 
-    async def read_file(self, node: Node, name: str) -> bytes:
+    async def read_file(self, node: Node, name: str) -> bytes | None:
+        if not await self._call_agent(node, "exists", name=name):
+            return None
         chunks = [await self._read_chunk(node, name, 0)]
         while (offset := chunks[-1].next) is not None:
             chunks.append(await self._read_chunk(node, name, offset))
         return b"".join(base64.b64decode(chunk.data) for chunk in chunks)
 
     async def write_file(self, node: Node, name: str, data: bytes) -> None:
-        await self._call_agent(node, "write_bytes", name=name, data=data)  # JSON has bytes in base64
+        async with nullcontext() if await self.is_running(node) else self._layers.maintenance(node):
+            await self._call_agent(node, "write_bytes", name=name, data=data)  # JSON has bytes in base64
 
     async def fetch(self, directory: Path) -> None:
         for node in self._links:  # a node without an agent was never started

@@ -325,9 +325,10 @@ class ProgramEnvironment(SimulatedEnvironment):
     def _spared(self) -> list[str]:
         return [posixpath.relpath(log, "data") for log in self._system.logs]
 
-    async def read_file(self, node: Node, name: str) -> bytes:
+    async def read_file(self, node: Node, name: str) -> bytes | None:
+        path = self._nodes[node].host.directory / name
         with _as_failure(node):
-            return (self._nodes[node].host.directory / name).read_bytes()
+            return path.read_bytes() if path.exists() else None
 
     async def write_file(self, node: Node, name: str, data: bytes) -> None:
         host = self._nodes[node].host
