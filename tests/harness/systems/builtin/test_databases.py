@@ -74,6 +74,24 @@ def test_a_database_holds_in_a_partition(system, tmp_path):
 
 
 @pytest.mark.slow
+def test_etcd_has_the_faults_of_its_jepsen_suite(tmp_path):
+    faults = ["membership", "transfer", "compact", "defrag", "shutdown"]
+    options = ["--nemesis", ",".join(faults), "--interval", "3", "--time-limit", "30", "--seed", "1"]
+    results = run("etcd", "local", tmp_path / "run", *options)
+    assert results["verdict"] == "valid", results["reason"]
+    assert {fault["fault"] for fault in results["faults"]} == set(faults)
+    assert any("added" in fault["evidence"] for fault in results["faults"])
+
+
+@pytest.mark.slow
+def test_an_etcd_node_that_refuses_to_start_is_replaced(tmp_path):
+    options = ["--nemesis", "damage:delete:file=member/wal/*.wal", "--interval", "2", "--time-limit", "8"]
+    results = run("etcd", "local", tmp_path / "run", *options)
+    assert results["verdict"] == "valid", results["reason"]
+    assert "replaced" in str(results["faults"][0]["evidence"]["afterwards"])
+
+
+@pytest.mark.slow
 def test_a_stream_of_nats_is_a_log_in_a_partition(tmp_path):
     options = ["--workload", "log", "--nemesis", "partition", "--interval", "1", "--time-limit", "4"]
     results = run("nats", "local", tmp_path / "run", *options)
