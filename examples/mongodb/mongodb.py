@@ -41,6 +41,23 @@ class MongoDB(System):
             if "setName" not in server.admin.command("hello"):  # `form` is retried
                 server.admin.command("replSetInitiate", {"_id": "rs", "members": members, "settings": settings})
 
+    def add_member(self, node, nodes):
+        return self.reconfigure(nodes, absent=None)
+
+    def remove_member(self, node, nodes):
+        return self.reconfigure(nodes, absent=node)
+
+    def reconfigure(self, nodes, absent):
+        """Make all nodes but `absent` the members. Repeating this changes only the configuration's version."""
+        with MongoClient([host(node) for node in nodes], replicaSet="rs", timeoutMS=5000) as cluster:
+            if absent and cluster.admin.command("hello")["me"] == host(absent):
+                cluster.admin.command("replSetStepDown", 10)  # a primary cannot remove itself
+                return False  # the call is repeated, and then finds the next primary
+            config = cluster.admin.command("replSetGetConfig")["config"]
+            members = [{"_id": number, "host": host(node)} for number, node in enumerate(nodes) if node != absent]
+            cluster.admin.command("replSetReconfig", config | {"members": members, "version": config["version"] + 1})
+            return True
+
     def status(self, node, nodes):
         with connect(node, self.status_timeout_s) as server:
             hello = server.admin.command("hello")
