@@ -34,8 +34,6 @@ _NO_LEADER = "`has_leader` is set, but no node reports `NodeStatus(leads=True)`"
 _CHILD_HINT = "start it as a child of `command`"
 _MIN_UPTIME_S = 3.0
 """How long nodes must keep running after the cluster is ready, to show that their command stays in the foreground."""
-_PORT_CLOSE_S = 1.0
-"""A killed process counts as gone once its main thread is, but its sockets stay open until its last thread is."""
 _POLL_S = 0.2
 
 _USUAL_PLACES = ("/tmp/", "/var/", "/srv/", "/opt/", "/home/", "/data/")
@@ -166,11 +164,8 @@ async def check_kill(fixture: Fixture) -> str:
     if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
         raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
     await environment.kill(node)
-    deadline_ns = environment.now_ns() + int(_PORT_CLOSE_S * 1e9)
-    while survivors := _format_listeners(await _find_listeners(fixture, node)):
-        if environment.now_ns() > deadline_ns:
-            raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
-        await environment.sleep(_POLL_S)
+    if survivors := _format_listeners(await _find_listeners(fixture, node)):
+        raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
     await environment.start(node)
     await require_recovery(fixture, f"{node} was killed and restarted")
     fixture.close()  # the connections to the killed node are broken

@@ -32,14 +32,26 @@ class ProcessState(NamedTuple):
 
 
 def read_process_state(pid: int) -> ProcessState | None:
-    """Return the state of the process with that pid (proc(5), fields 3 to 5 and 22 of stat); None if there is none."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
-    except OSError:
+    """Return the state of the process with that pid (proc(5), fields 3 to 5 and 22 of stat); None if there is none.
+
+    A process keeps its sockets and locks until its last thread has ended, which may be long after its main thread.
+    """
+    if not (fields := _read_stat(Path(f"/proc/{pid}/stat"))):
         return None
-    # The command's name is in parentheses and may contain anything, so fields are counted after it.
-    fields = stat.rpartition(")")[2].split()
-    return ProcessState(pid, fields[0], int(fields[1]), int(fields[2]), int(fields[19]))
+    code = fields[0]
+    if code == "Z":
+        with suppress(OSError):
+            threads = (_read_stat(thread / "stat") for thread in Path(f"/proc/{pid}/task").iterdir())
+            code = next((thread[0] for thread in threads if thread and thread[0] not in "ZX"), code)
+    return ProcessState(pid, code, int(fields[1]), int(fields[2]), int(fields[19]))
+
+
+def _read_stat(path: Path) -> list[str]:
+    """Return the fields after the command's name, which may contain anything; none if the task is gone."""
+    try:
+        return path.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()
+    except OSError:
+        return []
 
 
 def are_stopped(states: Iterable[ProcessState]) -> bool:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from splitbrain.harness.agent.measurements import CpuQuota
-from splitbrain.harness.agent.processes.procfs import ProcessState, are_stopped, read_cpu_quota
+from splitbrain.harness.agent.processes.pid_file import wait_until
+from splitbrain.harness.agent.processes.procfs import ProcessState, are_stopped, read_cpu_quota, read_process_state
 
 
 def written(root: Path, files: dict[str, str]) -> Path:
@@ -41,3 +44,13 @@ def test_there_is_no_quota_without_kernel_support(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("codes", "expected"), [("TT", True), ("TDZ", True), ("TS", False), ("D", False), ("", False)])
 def test_a_process_that_cannot_stop_yet_does_not_count_as_running(codes: str, expected: bool) -> None:
     assert are_stopped(ProcessState(1, code, 0, 0, 0) for code in codes) == expected
+
+
+def test_a_process_is_alive_until_its_last_thread_has_ended() -> None:
+    script = "import ctypes, os, threading; threading.Thread(target=os.read, args=(0, 1)).start()"
+    command = [sys.executable, "-c", f"{script}; ctypes.CDLL(None).pthread_exit(0)"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+        wait_until("its main thread did not end", lambda: ") Z " in Path(f"/proc/{process.pid}/stat").read_text(), 30)
+        assert read_process_state(process.pid).is_alive
+        process.kill()
+        wait_until("it did not end", lambda: not read_process_state(process.pid).is_alive, 30)
