@@ -480,11 +480,17 @@ class Agent:
         return _exclude_listeners(listeners, running_roles) if has_exited else ()
 
     def endings(self) -> list[ProcessExit]:
-        """Return the exits of the node's process that no agent caused, each with the last lines before it."""
+        """Return the exits of the node's process that no agent caused, each with the last lines before it.
+
+        A node runs its own code to shut down, so a crash in that is among them.
+        """
         if not self._node.tree():  # or an exit could be reported only after the fault that excuses it has ended
             with suppress(ProcessError):
                 self._node.wait_for_exit_records(_EXIT_RECORD_S)
-        return add_logged_output(self._node.unexpected_exits(), self._directory / _LOG_FILE)
+        log = self._directory / _LOG_FILE
+        requested = add_logged_output(self._node.requested_exits(), log)
+        crashes = [ending for ending in requested if ending.is_crash_in_shutdown]
+        return [*add_logged_output(self._node.unexpected_exits(), log), *crashes]
 
     def last_words(self) -> str | None:
         """Return the last line of the node's log; None if the log is empty or missing.

@@ -18,7 +18,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.history import describe_missed_processes, unproved_nodes
+from splitbrain.harness.nemesis.history import describe_missed_processes, find_skip_reasons, unproved_nodes
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.systems.client import ANSWERS, Blocking
 from splitbrain.harness.systems.timeouts import describe_setting
@@ -95,6 +95,7 @@ def check_nemesis(
     faults: Sequence[FaultRow],
     named: Collection[str],
     patterns: Mapping[str, object] | None = None,
+    events: Sequence[Event] = (),
 ) -> Check:
     """Check that each kind of fault occurred, and that there is evidence for every injected fault.
 
@@ -105,10 +106,10 @@ def check_nemesis(
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
-        advice = _NO_TRIGGER_HINT if "events" in missing else ""
+        hints = [f"{name} was skipped: {why}" for name, why in find_skip_reasons(events).items() if name in missing]
+        advice = _NO_TRIGGER_HINT if "events" in missing else "\n".join(hints)
         unmatched = [short(str(pattern)) for name, pattern in (patterns or {}).items() if name in missing]
         causes = "".join(f"; no node that could be targeted logged a line that matches `{text}`" for text in unmatched)
-        causes += "".join(f"; {hint}" for name in missing if (hint := fault_type(name).skipped_hint))
         return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place{causes}", advice)
     if unproved := [f"inconclusive: {_describe_unproved_fault(row)}" for row in faults if not row.proved]:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))

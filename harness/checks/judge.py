@@ -260,7 +260,7 @@ def _check_requested_faults(
     patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
     if (missed := describe_missed_point(test, faults)) is not None:
         return Check(Verdict.UNKNOWN, f"inconclusive: {missed}")
-    check = check_nemesis(names, faults, named, patterns) if names or not test.nemesis else _ALL_SKIPPED
+    check = check_nemesis(names, faults, named, patterns, events) if names or not test.nemesis else _ALL_SKIPPED
     counted = [fault for fault, row in zip(recorded_faults(events), faults, strict=True) if not row.unanswered]
     for spec in list_alternatives(test.nemesis) if check.verdict is Verdict.VALID else ():
         if not any(fault.name == spec.name and spec.given.items() <= fault.asked.items() for fault in counted):

@@ -51,8 +51,6 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """The evidence that proves it, in a few words."""
     unproved_hint: ClassVar[str] = ""
     """A likely reason why there is no evidence at all."""
-    skipped_hint: ClassVar[str] = ""
-    """A likely reason why it never took place."""
     may_break: ClassVar[str] = "nothing outside the node"
     """What else on the machine the fault may harm."""
     capability: ClassVar[Capability]

@@ -233,6 +233,16 @@ def find_failed_attempts(events: Iterable[Event]) -> list[tuple[str, Skipped]]:
     ]
 
 
+def find_skip_reasons(events: Iterable[Event]) -> dict[str, str]:
+    """Return why each fault was skipped when it last was."""
+    return {
+        name: outcome.reason
+        for invocation, completion in _pair_operations(events)
+        if invocation.f == start_operation(name := invocation.f.partition("-")[2])
+        and isinstance(outcome := parse_outcome(completion), Skipped)
+    }
+
+
 def extract_request(invocation: Event) -> dict[str, object]:
     """Return the request in the invocation of a start operation, without any recorded injection."""
     value = invocation.value if isinstance(invocation.value, Mapping) else {}

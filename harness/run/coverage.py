@@ -9,6 +9,7 @@ from splitbrain.harness.checks.exercised import list_warnings
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.explore.profiles import ELECTIONS, MIX
+from splitbrain.harness.nemesis.faults.data import REPLACED
 from splitbrain.harness.nemesis.faults.process import KILLED_AFTER_S
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
@@ -29,12 +30,12 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         has_explored=results.profile is not UNSET,
         points=None if results.points is UNSET else results.points,
     )
-    if late := _list_late_nodes(results):
+    if late := _list_nodes(results, KILLED_AFTER_S):
         advice = "if it needs longer, raise the limit, as in shutdown:timeout=30s"
         warnings["shutdown"] = f"{', '.join(late)} did not exit in time after SIGTERM, and was killed; {advice}"
-    if observations.absent:
-        logs = ", ".join(f"{node}/node.log" for node in observations.absent)
-        warnings["damage"] = f"{', '.join(observations.absent)} did not recover from the loss of data; see {logs}"
+    if refused := sorted({*observations.absent, *(replaced := _list_nodes(results, REPLACED))}):
+        nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
+        warnings["damage"] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
     is_cut_short = observations.failure is not None or observations.ended_early_ns is not None
     return replace(
         results,
@@ -44,7 +45,7 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     )
 
 
-def _list_late_nodes(results: Results) -> list[str]:
-    """Return the nodes that a `shutdown` had to kill."""
-    timeouts = [(row.evidence or {}).get(KILLED_AFTER_S) for row in results.faults]
-    return sorted({node for nodes in timeouts if isinstance(nodes, dict) for node in nodes})
+def _list_nodes(results: Results, key: str) -> list[str]:
+    """Return the nodes that the evidence of any fault has under this key."""
+    values = [(row.evidence or {}).get(key) for row in results.faults]
+    return sorted({node for nodes in values if isinstance(nodes, dict) for node in nodes})

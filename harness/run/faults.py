@@ -17,7 +17,7 @@ from splitbrain.harness.nemesis.selection import (
 )
 from splitbrain.harness.systems.base import System, is_simulated_program
 from splitbrain.harness.systems.faults import list_custom_faults
-from splitbrain.harness.systems.support import changes_singly, find_lacking
+from splitbrain.harness.systems.support import changes_singly, describe_missing_methods, find_lacking
 from splitbrain.harness.test import Test
 
 
@@ -43,7 +43,7 @@ def select_run_faults(
     }
     lacking = missing_capabilities(system, test.clock, layers) & find_lacking(system)
     if Capability.MEMBERSHIP in lacking:
-        hints[Capability.MEMBERSHIP] = "the adapter has no `add_member` and `remove_member`"
+        hints[Capability.MEMBERSHIP] = describe_missing_methods(system)
     elif changes_singly(system):
         hints["membership:swap"] = "it needs `change_members`, which changes several members at once"
     if Capability.TRANSFER in lacking:

@@ -9,7 +9,12 @@ from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.smoke_test.nodes import require_recovery, retry_until_served
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.membership import SingleMembers
-from splitbrain.harness.systems.support import MEMBER_METHODS, find_lacking, list_member_methods
+from splitbrain.harness.systems.support import (
+    MEMBER_METHODS,
+    describe_missing_methods,
+    find_lacking,
+    list_member_methods,
+)
 from splitbrain.harness.systems.timeouts import describe_setting
 
 _POLL_S = 0.2
@@ -23,8 +28,9 @@ def has_transfer(system: System) -> bool:
 
 
 def has_member_methods(system: System) -> bool:
-    """Return whether the adapter supports membership changes, or has only one of the two methods for them."""
-    return Capability.MEMBERSHIP not in find_lacking(system) or len(list_member_methods(type(system))) == 1
+    """Return whether the adapter supports membership changes, or seems meant to."""
+    has_name = any(getattr(type(system), name) is not getattr(System, name) for name in MEMBER_METHODS)
+    return Capability.MEMBERSHIP not in find_lacking(system) or has_name
 
 
 async def _require_possible(fixture: Fixture, capability: Capability) -> None:
@@ -54,8 +60,8 @@ async def check_transfer(fixture: Fixture) -> str:
 async def check_membership(fixture: Fixture) -> str:
     """Remove the last node, add it as a new member, and check that it has the data. Each call is made twice."""
     if Capability.MEMBERSHIP in find_lacking(fixture.system):
-        (missing,) = {*MEMBER_METHODS} - {*list_member_methods(type(fixture.system))}
-        raise StepFailed(f"membership changes also need the method `{missing}(self, node, nodes)`")
+        is_half_done = len(list_member_methods(type(fixture.system))) == 1  # else the names may mean something else
+        raise (StepFailed if is_half_done else NotApplicable)(describe_missing_methods(fixture.system))
     await _require_possible(fixture, Capability.MEMBERSHIP)
     environment, members = fixture.environment, fixture.environment.members
     *others, node = environment.nodes

@@ -14,7 +14,7 @@ def find_lacking(system: System | type[System]) -> frozenset[Capability]:
 
     A subclass can set `lacks` again, to turn off a fault whose methods it only inherits.
     """
-    cls = system if isinstance(system, type) else type(system)
+    cls = _get_class(system)
     methods = {
         Capability.MEMBERSHIP: MEMBER_METHODS if changes_singly(cls) else ("change_members",),
         Capability.TRANSFER: ("transfer",),
@@ -26,11 +26,22 @@ def find_lacking(system: System | type[System]) -> frozenset[Capability]:
 
 def changes_singly(system: System | type[System]) -> bool:
     """Return whether `add_member` and `remove_member` change the members, instead of `change_members`."""
-    cls = system if isinstance(system, type) else type(system)
+    cls = _get_class(system)
     return cls.change_members is System.change_members and len(list_member_methods(cls)) == len(MEMBER_METHODS)
+
+
+def describe_missing_methods(system: System | type[System]) -> str:
+    """Say what an adapter needs for membership changes."""
+    missing = [name for name in MEMBER_METHODS if name not in list_member_methods(_get_class(system))]
+    methods = " and ".join(f"`{name}(self, node, nodes)`" for name in missing)
+    return f"the adapter needs {methods}" if missing else "the adapter lists it in `lacks`"
 
 
 def list_member_methods(system: type[System]) -> list[str]:
     """Return those of `MEMBER_METHODS` that the adapter defines. An older one may use the names for something else."""
     defined = [name for name in MEMBER_METHODS if getattr(system, name) is not getattr(System, name)]
     return [name for name in defined if callable(getattr(system, name)) and accepts_arguments(system, name, 2)]
+
+
+def _get_class(system: System | type[System]) -> type[System]:
+    return system if isinstance(system, type) else type(system)

@@ -85,7 +85,7 @@ def test_every_fault_works_on_nodes_that_the_run_creates(where, request, tmp_pat
     assert len(evidence) == len(faults)
     assert evidence["inspect"] == {"returned": {"n1": [3, "I am n1", "problem\n"]}}
     assert evidence["offline"]["returned"]["n2"][1:] == [None, "written while down"]
-    assert evidence["shutdown"].keys() == {"exited", "started"}
+    assert evidence["shutdown"].keys() == {"stopped", "started"}
     assert results["exits"] == []
     log = (tmp_path / "run/n3/node.log").read_text().splitlines()
     assert [line for line in log if line.startswith(("joins", "SIGTERM"))] == ["joins: False", "SIGTERM", "joins: True"]
@@ -98,6 +98,15 @@ def test_a_node_that_ignores_sigterm_is_killed(where, request, tmp_path):
     results = play(tmp_path, system, request.getfixturevalue(where), steps, "--tuning", "sigterm=ignore")
     assert results["faults"][0]["evidence"]["killed_after_s"] == {"n1": 1}
     assert "shutdown" in results["warnings"]
+
+
+@pytest.mark.parametrize("where", ["local", *with_docker("image")])
+@pytest.mark.parametrize(("reaction", "code"), [("panic", 1), ("fail", 0)])
+def test_a_panic_in_a_shutdown_is_a_crash(where, reaction, code, request, tmp_path):
+    system = f"{PAXOS}:{'EverythingInImage' if where == 'image' else 'Everything'}"
+    options = ["--nemesis", "shutdown:one", "--interval", "1", "--time-limit", "2", "--tuning", f"sigterm={reaction}"]
+    done = run_command(tmp_path, "run", "--system", system, *request.getfixturevalue(where), *options)
+    assert done.returncode == code, done.stdout + done.stderr
 
 
 def test_damage_survives_a_power_failure_and_the_harness_meets_no_crash_point(local, tmp_path):
@@ -118,7 +127,7 @@ def test_damage_survives_a_power_failure_and_the_harness_meets_no_crash_point(lo
 def test_nodes_that_existed_before_are_shut_down_but_never_wiped(where, adapter, request, tmp_path):
     place = request.getfixturevalue(where)
     results = play(tmp_path, f"{STORE}:{adapter}", place, in_turn("shutdown on n2", "stop-neighbour on n1"))
-    assert [[*row["evidence"]] for row in results["faults"]] == [["exited", "started"], ["returned"]]
+    assert [[*row["evidence"]] for row in results["faults"]] == [["stopped", "started"], ["returned"]]
     for fault in ("wipe", "damage"):
         assert (
             run_command(tmp_path, "run", "--system", f"{STORE}:{adapter}", *place, "--nemesis", fault).returncode == 254

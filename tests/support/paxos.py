@@ -35,7 +35,7 @@ class Paxos(System):
     settings = {
         "missing-log": ["recover", "vote"],
         "short-log": ["recover", "refuse", "serve"],
-        "sigterm": ["exit", "ignore", "crash"],
+        "sigterm": ["exit", "ignore", "crash", "panic", "fail"],
     }
     fatal_log_patterns = ["FATAL"]
     recovery_timeout_s = 20

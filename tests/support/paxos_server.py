@@ -127,8 +127,10 @@ async def serve(reader, writer):
 
 def shut_down(*_):
     print("SIGTERM", flush=True)
+    if on_sigterm == "panic":
+        print("panic: close of closed channel\n\ngoroutine 1 [running]:\nmain.main()", flush=True)
     if on_sigterm != "ignore":
-        os.abort() if on_sigterm == "crash" else os._exit(0)
+        os.abort() if on_sigterm == "crash" else os._exit(0 if on_sigterm == "exit" else 2)
 
 
 async def main():

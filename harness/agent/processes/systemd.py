@@ -14,7 +14,7 @@ from ..measurements import ProcessExit
 from ..panics import add_output
 from .pid_file import ProcessError, wait_until
 from .procfs import ProcessState, read_process_state
-from .tree import ROLES_DIRECTORY, NodeProcess, NodeTree, RoleTrees, read_lines
+from .tree import ROLES_DIRECTORY, NodeProcess, NodeTree, RoleTrees
 
 _DEADLINE_S = 30.0
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified"))
@@ -95,14 +95,13 @@ class SystemdService(NodeProcess):
         self.signal(signal.SIGCONT)
         self._run_systemctl("stop", "--no-block")
 
-    def unexpected_exits(self) -> list[ProcessExit]:
+    def _list_exits(self) -> list[ProcessExit]:
         """Add the panics that the journal has, because systemd forgets an exit when it restarts the unit."""
-        exits = super().unexpected_exits()
+        exits = super()._list_exits()
         if (seen := (self._read_property("ExecMainPID"), exits)) != self._last_seen:
             self._last_seen = seen
             self._logged_exits |= _find_logged_exits(_read_journal(self._unit, self._began_s))
-        intended = set(map(int, read_lines(self._intended_exits_file)))
-        panics = [ending for ending in self._logged_exits.values() if ending.pid not in intended]
+        panics = self._logged_exits.values()
         return [*panics, *(ending for ending in exits if all(ending.pid != panic.pid for panic in panics))]
 
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:

@@ -16,7 +16,7 @@ from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from ..measurements import CRASH_SIGNALS, ProcessExit
+from ..measurements import ProcessExit
 from .pid_file import Process, wait_until
 from .procfs import ProcessState, descendants, read_process_state
 
@@ -62,10 +62,7 @@ class NodeProcess(Process):
         return super().kill(deadline_s)
 
     def terminate(self) -> None:
-        """Ask the processes to exit, even if they are stopped, without waiting for them.
-
-        They run their own code to shut down, so a crash in it still counts as an unexpected exit.
-        """
+        """Ask the processes to exit, even if they are stopped, without waiting for them."""
         self.record_termination()
         self.signal(signal.SIGTERM)
         self.signal(signal.SIGCONT)
@@ -101,13 +98,15 @@ class NodeProcess(Process):
     def unexpected_exits(self) -> list[ProcessExit]:
         """Return the known exits of the process that no agent caused."""
         intended = set(map(int, read_lines(self._intended_exits_file)))
+        return [ending for ending in self._list_exits() if ending.pid not in intended]
+
+    def requested_exits(self) -> list[ProcessExit]:
+        """Return the known exits that followed `terminate`."""
         terminated = set(map(int, read_lines(self._terminated_file)))
-        exits = [decode_exit_status(pid, status) for pid, status in self._exit_statuses()]
-        return [
-            ending
-            for ending in exits
-            if ending.pid not in intended or (ending.pid in terminated and ending.code in CRASH_SIGNALS)
-        ]
+        return [ending for ending in self._list_exits() if ending.pid in terminated] if terminated else []
+
+    def _list_exits(self) -> list[ProcessExit]:
+        return [decode_exit_status(pid, status) for pid, status in self._exit_statuses()]
 
     def has_exited_unexpectedly(self) -> bool:
         """Return whether the process has exited without an agent causing it."""
@@ -247,6 +246,9 @@ class RoleTrees(NodeProcess):
 
     def unexpected_exits(self) -> list[ProcessExit]:
         return [ending._replace(role=role) for role, tree in self.roles.items() for ending in tree.unexpected_exits()]
+
+    def requested_exits(self) -> list[ProcessExit]:
+        return [ending._replace(role=role) for role, tree in self.roles.items() for ending in tree.requested_exits()]
 
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
         return ()  # the roles keep their own

@@ -24,7 +24,6 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.logs import find_matches
 from splitbrain.harness.agent.measurements import (
-    CRASH_SIGNALS,
     NO_ROLE,
     CpuQuota,
     Listener,
@@ -185,11 +184,11 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         async def stop_container(role: str, name: str) -> int | None:
             work = partial(containers.stop, name=name, timeout_s=timeout_s)
             code = await self._engine.call(f"stop {node}", work, timeout_s + ENGINE_DEADLINE_S)
-            if code in CRASH_SIGNALS:  # the node runs its own code to shut down
+            if code:  # the node runs its own code to shut down, and may crash in it
                 async with self._exit_locks[node]:
                     self._last_exit_times[name] = began
                     state = await self._call_container(f"look at {node}", name, containers.inspect_state)
-                    await self._record_new_exits(node, role, state)
+                    await self._record_new_exits(node, role, state, was_stopped=True)
             return code
 
         await self.unexpected_exits(node)
@@ -281,7 +280,9 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
                 self._last_exit_times[name] = max(state.finished, self._last_exit_times.get(name, since))
         return self._exits.get(node, ())
 
-    async def _record_new_exits(self, node: Node, role: str, state: containers.ContainerState) -> None:
+    async def _record_new_exits(
+        self, node: Node, role: str, state: containers.ContainerState, was_stopped: bool = False
+    ) -> None:
         """Record the exits of the role's container, also those after which something else has restarted it."""
         name = self._role_containers(node)[role]
         since = self._last_exit_times.get(name, self._logs_since)
@@ -294,7 +295,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             if not ending.is_foreign or (state.exit_code is not None and until >= state.finished):
                 read = partial(containers.add_printed, ending=ending, since=since, until=until)
                 ending = await self._call_container(f"read the log of {node}", name, read)
-                self._exits.setdefault(node, []).append(ending)
+                if not was_stopped or ending.is_crash_in_shutdown:
+                    self._exits.setdefault(node, []).append(ending)
             since = self._last_exit_times[name] = until
 
     async def last_log_line(self, node: Node) -> str | None:

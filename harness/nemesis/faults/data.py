@@ -24,6 +24,8 @@ from splitbrain.harness.nemesis.targets import (
 )
 
 FILE: Final = "file"
+REPLACED: Final = "replaced"
+"""The key in the evidence for the nodes that did not recover, and got a new member."""
 
 _BAD_GLOB = f"{FILE}= takes a pattern for files below node.data, such as wal/*.log or **/*.db"
 
@@ -65,17 +67,19 @@ class LostData(Injection, frozen=True):
         return build_process_evidence(changes, self.measure, self.nodes, observed.older_listeners(self.nodes))
 
     def undo_evidence(self, observed: Observations) -> Evidence:
-        return {"afterwards": {node: _describe_fate(node, observed) for node in self.nodes}}
+        old, new = observed.before.nodes, observed.now.nodes
+        replaced = {node: new[node].member for node in self.nodes if new[node].member != old[node].member}
+        states = {node: _describe_state(node, observed) for node in self.nodes if node not in replaced}
+        return {key: nodes for key, nodes in (("afterwards", states), (REPLACED, replaced)) if nodes}
 
     def remains(self, observed: Observations) -> str | None:
         return None
 
 
-def _describe_fate(node: Node, observed: Observations) -> str:
-    now = observed.now.nodes[node]
-    if now.member != observed.before.nodes[node].member:
-        return f"did not recover, and was replaced by {now.member}"
-    return "has exited" if now.pid is None else "answers" if node in observed.now.statuses else "does not answer yet"
+def _describe_state(node: Node, observed: Observations) -> str:
+    if observed.now.nodes[node].pid is None:
+        return "has exited"
+    return "answers" if node in observed.now.statuses else "does not answer yet"
 
 
 class Wiped(LostData, frozen=True):
@@ -125,7 +129,7 @@ class Damaged(LostData, frozen=True):
             await environment.sleep(_COPY_AGE_S)
             lacking = await _list_nodes_without_files(environment, self.nodes, self.kind, self.file)
         if lacking:
-            raise NoTargetError(f"{', '.join(lacking)} has no file {self.file} that {self.kind} would change")
+            raise NoTargetError(f"{', '.join(lacking)} has no file {self.file} in node.data to {self.kind}")
 
     async def _destroy(self, environment: FaultActions, node: Node) -> str | None:
         return await environment.damage_file(node, self.kind, self.file, self.seed + self.nodes.index(node))
@@ -161,7 +165,6 @@ class WipeFault(DataFault, frozen=True, kw_only=True):
     name = "wipe"
     about = "kills the node, and restarts it with an empty data directory, after its setup commands"
     proof = "the number of deleted files, and no older process listens on the node's port"
-    skipped_hint = "the program may keep no files under node.data"
     injection = Wiped
 
     def resolve(self, view: ClusterView, random: Random) -> Wiped:
@@ -172,7 +175,6 @@ class DamageFault(DataFault, frozen=True, kw_only=True):
     name = "damage"
     about = "kills the node, and restarts it with one file truncated, deleted or rolled back, or with a flipped bit"
     proof = "the file and what was done to it, and no older process listens on the node's port"
-    skipped_hint = f"no file under node.data may match {FILE}="
     choices = {"kind": {TRUNCATE: 3, FLIP: 3, DELETE: 1, ROLLBACK: 2}, **DataFault.choices}
     text_parameters = {FILE: "wal/*.log"}
     injection = Damaged

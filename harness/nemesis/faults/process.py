@@ -139,7 +139,7 @@ class Stopped(Injection, frozen=True):
         were_running = {node: outcome.was_running for node, outcome in outcomes.items()}
         if (gone := Killed(self.nodes).evidence(replace(observed, hit=were_running))) is None:
             return None
-        evidence = {"exited" if key == "killed" else key: value for key, value in gone.items()}
+        evidence = {"stopped" if key == "killed" else key: value for key, value in gone.items()}
         late = {node: self.timeout_s for node, outcome in outcomes.items() if outcome.was_killed}
         return {**evidence, KILLED_AFTER_S: late} if late else evidence
 

@@ -21,7 +21,7 @@ class Transferred(Injection, frozen=True):
         refusals = await environment.on_all(self.nodes, environment.members.transfer)
         agreed = {node: refusal is None for node, refusal in refusals.items()}
         if not any(agreed.values()):
-            raise NoTargetError(f"no leader agreed to hand over {self.describe()}")
+            raise NoTargetError(f"no leader agreed to hand over {self.describe()}: {refusals[self.nodes[0]]}")
         return agreed
 
     async def undo(self, environment: FaultActions) -> None:
@@ -41,7 +41,6 @@ class TransferFault(NodeFault, frozen=True, kw_only=True):
     about = "transfers leadership to another node"
     requires = "an adapter with transfer"
     proof = "the leader's reply"
-    skipped_hint = "`splitbrain try` shows what the adapter's `transfer` does"
     capability = Capability.TRANSFER
     choices = {"target": {"one": 4, "former-leader": 1, "behind": 1}}
     injection = Transferred

@@ -79,7 +79,7 @@ def run(adapter, *items):
 
 
 found = run("Nodes", "shutdown", "wipe", "damage:truncate:file=l*", "edit", "membership:replace")
-needs(found["shutdown"], "exited")
+needs(found["shutdown"], "stopped")
 needs(found["wipe"], "wiped", "afterwards")
 needs(found["damage"], "damaged", "afterwards")
 assert found["edit"]["returned"] == {"n2": [True, "note", True, True]}

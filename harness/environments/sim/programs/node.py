@@ -13,7 +13,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.data_files import DataFiles
-from splitbrain.harness.agent.measurements import CRASH_SIGNALS, NO_ROLE, ProcessExit, Slowdown
+from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit, Slowdown
 from splitbrain.harness.agent.panics import MAX_OUTPUT_BYTES, add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.environments.base import DiskSetting, NodeObservation, OutputRange
@@ -110,12 +110,14 @@ class ProgramNode:
         """`start` is the size of the log when the program was started."""
         del self.programs[role]
         self._recorder.note_stop(self.host.name, role, describe_status(status))
-        if not self._is_stopping or decode_exit_status(program.pid, status).code in CRASH_SIGNALS:
-            output, now_ns = self.host.output, self._loop.now_ns
-            size = min(max(0, output.size - start), MAX_OUTPUT_BYTES)
-            text = os.pread(output.descriptor, size, output.size - size).decode(errors="replace")
-            silent_s = (now_ns - output.lines[-1].time) / 1e9 if output.lines else 0
-            ending = add_output(decode_exit_status(program.pid, status), text, silent_s)
+        if self._is_stopping and status == -signal.SIGKILL:
+            return
+        output, now_ns = self.host.output, self._loop.now_ns
+        size = min(max(0, output.size - start), MAX_OUTPUT_BYTES)
+        text = os.pread(output.descriptor, size, output.size - size).decode(errors="replace")
+        silent_s = (now_ns - output.lines[-1].time) / 1e9 if output.lines else 0
+        ending = add_output(decode_exit_status(program.pid, status), text, silent_s)
+        if not self._is_stopping or ending.is_crash_in_shutdown:
             words = next(reversed(output.list_last_lines()), None)
             self.exits.append(ending._replace(words=words, time_ns=now_ns, role=role or None))
 

@@ -88,7 +88,7 @@ def test_an_etcd_node_that_refuses_to_start_is_replaced(tmp_path):
     options = ["--nemesis", "damage:delete:file=member/wal/*.wal", "--interval", "2", "--time-limit", "8"]
     results = run("etcd", "local", tmp_path / "run", *options)
     assert results["verdict"] == "valid", results["reason"]
-    assert "replaced" in str(results["faults"][0]["evidence"]["afterwards"])
+    assert "replaced" in results["faults"][0]["evidence"]
 
 
 @pytest.mark.slow
