@@ -54,7 +54,11 @@ def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
 
 
 def check_exits(
-    exits: Sequence[Exit], policy: ExitPolicy, fatal_patterns: Sequence[str] = (), doubtful: Sequence[Exit] = ()
+    exits: Sequence[Exit],
+    policy: ExitPolicy,
+    fatal_patterns: Sequence[str] = (),
+    doubtful: Sequence[Exit] = (),
+    has_excuses: bool = False,
 ) -> Check:
     """Check that no node crashed, given the exits that no fault explains. The detail quotes their logs.
 
@@ -77,7 +81,7 @@ def check_exits(
     if external := policy.find_external(exits):
         return Check(Verdict.UNKNOWN, str(external[0]), detail)
     if not exits:
-        return Check(Verdict.VALID, "no node crashed")
+        return Check(Verdict.VALID, "no node crashed" + (", except where a fault explains it" if has_excuses else ""))
     more = f" (and {len(exits) - 1} more)" if len(exits) > 1 else ""
     why = "the adapter expects that" if policy.is_expected(exits[0]) else "that matters only if recovery fails"
     return Check(Verdict.VALID, f"{_describe_exit(exits[0])}{more}; {why}", detail)

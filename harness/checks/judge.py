@@ -288,7 +288,7 @@ def _check_cluster(
     if observations.exits is not None and (exits or observations.failure is None):
         faults = recorded_faults(events)
         doubtful = [ending for ending in exits if policy.is_failure(ending) and follows_corruption(ending, faults)]
-        checks["exits"] = check_exits(exits, policy, patterns, doubtful)
+        checks["exits"] = check_exits(exits, policy, patterns, doubtful, bool(observations.excused_output))
     if patterns:
         checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.excused_output)
     return {**checks, **observations.custom_checks}
