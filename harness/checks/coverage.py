@@ -106,10 +106,10 @@ def check_nemesis(
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
-        hints = [f"{name} was skipped: {why}" for name, why in find_skip_reasons(events).items() if name in missing]
-        advice = _NO_TRIGGER_HINT if "events" in missing else "\n".join(hints)
+        advice = _NO_TRIGGER_HINT if "events" in missing else ""
         unmatched = [short(str(pattern)) for name, pattern in (patterns or {}).items() if name in missing]
         causes = "".join(f"; no node that could be targeted logged a line that matches `{text}`" for text in unmatched)
+        causes += "".join(f"; {name}: {why}" for name, why in find_skip_reasons(events).items() if name in missing)
         return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place{causes}", advice)
     if unproved := [f"inconclusive: {_describe_unproved_fault(row)}" for row in faults if not row.proved]:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))

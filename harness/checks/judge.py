@@ -119,10 +119,9 @@ def judge(
     cluster_checks = _check_cluster(test, observations, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
-    ends_ns, recovery = _list_main_phase_ends(test, observations), cluster_checks["recovery"].verdict
-    is_cut_short = recovery is Verdict.UNKNOWN and bool(observations.failure or observations.unrecovered)
+    is_cut_short = _is_cut_short(observations, cluster_checks["recovery"])
     checks = {
-        "linearizable": check_history(test, events, ends_ns, on_violation, is_cut_short),
+        "linearizable": check_history(test, events, _list_phase_ends(test, observations), on_violation, is_cut_short),
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": _check_requested_faults(test, observations, faults, events),
@@ -132,14 +131,13 @@ def judge(
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
-    operations = count_operations(events)
     deciding = _find_deciding_check(checks, verdict, observations, events)
     return Results(
         verdict=verdict,
         reason=deciding.reason,
         is_out_of_memory=deciding.is_out_of_memory,
         checks=checks,
-        operations=operations,
+        operations=(operations := count_operations(events)),
         errors=error_shares(events, operations["total"]),
         tested=test.tested,
         faults=faults,
@@ -204,7 +202,12 @@ def _add_caveat(check: Check, caveat: str) -> Check:
     return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
-def _list_main_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:
+def _is_cut_short(observations: RunObservations, recovery: Check) -> bool:
+    """Return whether the final operations lacked a healed cluster, through no fault of the system."""
+    return recovery.verdict is Verdict.UNKNOWN and bool(observations.failure or observations.unrecovered)
+
+
+def _list_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:
     return observations.main_phase_ends_ns or [(observations.began_ns or 0) + int(test.time_limit_s * 1e9)]
 
 

@@ -29,6 +29,7 @@ from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.validation import validate_test
 from support import SUPPORT, paxos
 from support.local_commands import run_command
+from support.sweeps import pairs, sweep
 
 needs_simulator = pytest.mark.skipif(support.why_unavailable() is not None, reason=str(support.why_unavailable()))
 
@@ -103,7 +104,7 @@ def test_a_node_that_serves_without_its_data_is_found(run, nemesis, bug):
     run(scenario=steps, time_limit=4).assert_valid()
 
 
-@pytest.mark.parametrize("nemesis", ["wipe", "damage:truncate", "damage:flip", "damage:delete:file=log"])
+@pytest.mark.parametrize("nemesis", sweep(["wipe", "damage:truncate", "damage:flip", "damage:delete:file=log"], few=2))
 def test_a_node_that_recovers_is_hit_again_but_never_with_another(run, nemesis):
     done = run(nemesis=nemesis, time_limit=4)
     done.assert_valid()
@@ -146,6 +147,7 @@ def test_the_crash_of_an_undamaged_node_still_counts(run):
     assert "exits" in run("Controlled", scenario=steps, time_limit=0.1).results.failed_checks
 
 
+@pytest.mark.slow
 def test_without_a_status_only_one_minority_is_ever_hit(run):
     rows = run("Blind", nemesis="wipe", time_limit=8).results.faults
     assert len(rows) > 2
@@ -155,7 +157,7 @@ def test_without_a_status_only_one_minority_is_ever_hit(run):
 def test_a_pattern_that_matches_no_file_is_inconclusive(run):
     done = run(nemesis="damage:flip:file=*.wal", time_limit=1)
     assert (done.results.checks["nemesis"].verdict, done.results.faults) == ("unknown", ())
-    assert "*.wal" in done.results.checks["nemesis"].detail
+    assert "*.wal" in done.results.checks["nemesis"].reason
 
 
 def test_recorded_damage_is_repeated(run):
@@ -213,6 +215,7 @@ def test_a_stored_schedule_cannot_lead_out_of_the_data_directory(run):
         validate_test(with_schedule(done.test, (hostile,)))
 
 
+@pytest.mark.slow
 def test_exploration_arranges_for_a_wiped_node_to_decide(run):
     options = {"nemesis": "explore:nested", "tuning": "missing-log=vote", "time_limit": 8}
     found = next(done for seed in range(1, 20) if (done := run("Tolerant", seed=seed, **options)).verdict == "invalid")
@@ -261,6 +264,7 @@ def test_a_crash_is_excused_only_if_the_fault_declares_it(run, fault, verdict):
     assert run("Controlled", nemesis=f"{fault}:one", tuning="short-log=refuse").verdict == verdict
 
 
+@pytest.mark.slow
 def test_a_declared_crash_excuses_no_later_one(run):
     steps = ["wait 0.5s", "start declared-crash on n1", "wait 0.5s", "stop declared-crash", "start crash on n1"]
     assert len(run("Controlled", scenario=steps, time_limit=0.1).results.exits) == 1
@@ -275,8 +279,10 @@ def test_a_skipped_fault_is_tried_again(run):
 # -- members
 
 
-@pytest.mark.parametrize("adapter", ["Members", "LateMembers", "SlowMembers"])
-@pytest.mark.parametrize("kind", ["remove", "add", "replace"])
+@pytest.mark.parametrize(
+    ("adapter", "kind"),
+    pairs([("Members",), ("LateMembers",), ("SlowMembers",)], [("remove",), ("add",), ("replace",)]),
+)
 def test_two_methods_are_enough_to_change_members(run, adapter, kind):
     done = run(adapter, nemesis=f"membership:{kind}", time_limit=2)
     done.assert_valid()
@@ -286,6 +292,7 @@ def test_two_methods_are_enough_to_change_members(run, adapter, kind):
     assert [line for line in read_log(done, node) if line.startswith("joins")][:2] == ["joins: False", "joins: True"]
 
 
+@pytest.mark.slow
 def test_a_change_that_the_adapter_cannot_make_is_not_held_against_the_system(run):
     done = run("FailingMembers", nemesis="membership:add", time_limit=1)
     assert done.verdict == "unknown"
@@ -308,7 +315,8 @@ def test_the_methods_that_an_adapter_defines_decide_what_it_lacks():
 
 @needs_simulator
 @pytest.mark.parametrize(
-    ("adapter", "outcome"), [("Members", "right"), ("UnrepeatableMembers", "change"), ("HalfMembers", "change")]
+    ("adapter", "outcome"),
+    sweep([("Members", "right"), ("UnrepeatableMembers", "change"), ("HalfMembers", "change")], few=1),
 )
 def test_try_exercises_the_methods(tmp_path, adapter, outcome):
     steps = json.loads(run_command(tmp_path, "try", name_of(adapter), "--env", "sim", "--json").stdout)["steps"]
