@@ -40,8 +40,9 @@ def test_a_command_is_killed_at_its_timeout_in_an_image_without_tools(scratch_im
             await environment.setup()
             await asyncio.to_thread(use, environment.location("n1"))
             await environment.kill("n1")
-            with pytest.raises(ProcessLookupError, match="n1: its container is not running"):
-                await asyncio.to_thread(environment.location("n1").run, "true")
+            with pytest.raises(subprocess.TimeoutExpired) as timeout:
+                await asyncio.to_thread(environment.location("n1").run, "/gossip", 7100, timeout_s=2)
+            assert timeout.value.stdout == "listening\n"
         finally:
             assert await environment.teardown()
 
