@@ -97,7 +97,7 @@ class Client:
     def acknowledge(self):
         """Acknowledge the previous message, now that it is processed: the next call shows that it is in the history.
 
-        If `dequeue` acknowledged its own message, a call that had timed out would discard one that nobody has seen.
+        If `dequeue` acknowledged its own message, a call that had timed out would discard one that no client has seen.
         """
         if self.delivery:
             self.channel.basic_ack(self.delivery.delivery_tag)

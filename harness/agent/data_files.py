@@ -31,6 +31,11 @@ def is_glob(pattern: object) -> bool:
     return is_short and re.fullmatch(rf"(?:(?:{_GLOB_PART})/)*(?!\*\*$)(?:{_GLOB_PART})", str(pattern)) is not None
 
 
+def list_data_paths(paths: Collection[str]) -> list[str]:
+    """Return those paths of a node's directory that are below `data`, relative to it."""
+    return [path.removeprefix("data/") for path in map(os.path.normpath, paths) if path.startswith("data/")]
+
+
 class DataFiles:
     """The files below `data` in a node's directory. Methods raise OSError."""
 

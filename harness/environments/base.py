@@ -224,7 +224,7 @@ class MemberActions(Protocol):
         """Whether every node has a member, and no change is in progress."""
 
     @property
-    def confirmed(self) -> frozenset[Node] | None:
+    def joined_nodes(self) -> frozenset[Node] | None:
         """The nodes whose members have joined, if the adapter adds and removes them one at a time; else None."""
 
     def find_unfinished_change(self) -> str | None:
@@ -262,12 +262,12 @@ class DamageActions(Protocol):
     def nodes(self) -> Collection[Node]: ...
 
     @property
-    def unrecovered(self) -> frozenset[Node]:
+    def unrecovered_nodes(self) -> frozenset[Node]:
         """The nodes that have not caught up, or are down again."""
 
     @property
-    def unverified(self) -> frozenset[Node]:
-        """The nodes of which nobody can tell whether they have caught up, because the adapter has no `status`."""
+    def unverified_nodes(self) -> frozenset[Node]:
+        """The damaged nodes that may not have caught up: the harness cannot tell if the adapter has no `status`."""
 
     def restart(self, node: Node, is_empty: bool) -> None:
         """Note that the node is damaged, and start it in the background: its setup commands may need other nodes."""

@@ -131,7 +131,7 @@ class ExplorationSession(ScenarioSession):
         return [
             format_fault(spec.name, {key: value for key, value in spec.given.items() if key != "target"})
             for spec in self.test.as_requested.nemesis
-            if spec.name in possible and not self.environment.damaged.unverified
+            if spec.name in possible and not self.environment.damaged.unverified_nodes
         ]
 
     @property

@@ -159,7 +159,7 @@ async def check_kill(fixture: Fixture) -> str:
     The data is checked only if `read back` has passed. The fixture's clients are closed.
     """
     environment, node = fixture.environment, fixture.test.nodes[-1]
-    require_capability(fixture, Capability.KILL)
+    _require_capability(fixture, Capability.KILL)
     port_use = await environment.find_port_use(node)
     if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
         raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
@@ -210,7 +210,7 @@ async def check_pause(fixture: Fixture) -> str:
     `read back` step has passed.
     """
     environment = fixture.environment
-    require_capability(fixture, Capability.PAUSE)
+    _require_capability(fixture, Capability.PAUSE)
     nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes
     may_write = not environment.is_formed and fixture.last_written is not None
     writer = await retry_until_served(fixture, lambda: _open_writer(fixture)) if may_write else None
@@ -259,7 +259,7 @@ async def _check_write_while_paused(fixture: Fixture, writer: Client) -> None:
     raise StepFailed(f"`write` returned {short_repr(answer)} while all nodes were paused; do not catch errors")
 
 
-def require_capability(fixture: Fixture, capability: Capability) -> None:
+def _require_capability(fixture: Fixture, capability: Capability) -> None:
     """Raise `StepSkipped` unless both the environment and the system support the capability."""
     if capability not in fixture.environment.capabilities - find_lacking(fixture.system):
         raise StepSkipped(f"this fault is not supported on {fixture.environment.name}")
@@ -277,7 +277,7 @@ async def check_data(fixture: Fixture) -> str:
         await check_data_directory(fixture)
     for node in environment.nodes:
         if await search.watch(node):
-            require_capability(fixture, Capability.KILL)
+            _require_capability(fixture, Capability.KILL)
             await _restart_and_read(fixture, search, node)
         if (files := await search.find()) is not None:
             is_shared = environment.name == LocalEnvironment.name and not files.paths[0].startswith(

@@ -41,7 +41,7 @@ class ClusterObservation(msgspec.Struct, frozen=True):
     """A snapshot of a cluster.
 
     `nodes` has the environment's observation of each node. `statuses` has the reports of the nodes that were asked and
-    answered. `heard` has the links on which a probe arrived. `members` is `MemberActions.confirmed`.
+    answered. `heard` has the links on which a probe arrived. `members` is `MemberActions.joined_nodes`.
     """
 
     time_ns: int
@@ -110,7 +110,7 @@ class Cluster(msgspec.Struct):
         """
         environment = self.environment
         nodes = await environment.on_all(environment.nodes, environment.observe)
-        members = environment.members.confirmed  # now, because it must not be older than the names of the members
+        members = environment.members.joined_nodes  # now, because it must not be older than the names of the members
         running = [
             node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
         ]

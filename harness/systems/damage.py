@@ -37,11 +37,11 @@ class DamagedNodes:
         return self._targets.keys()
 
     @property
-    def unrecovered(self) -> frozenset[Node]:
+    def unrecovered_nodes(self) -> frozenset[Node]:
         return frozenset(self._targets.keys() - self._caught_up)
 
     @property
-    def unverified(self) -> frozenset[Node]:
+    def unverified_nodes(self) -> frozenset[Node]:
         system = type(self._system)
         is_blind = system.status is System.status and system.ask_status is System.ask_status
         return frozenset(self._targets if is_blind else ())
@@ -73,7 +73,7 @@ class DamagedNodes:
         await self._environment.excuses.end(node, _EXCUSE)
 
     def observe(self, nodes: Mapping[Node, NodeObservation], statuses: Mapping[Node, NodeStatus]) -> None:
-        intact = [node for node in nodes if node not in self.unrecovered]
+        intact = [node for node in nodes if node not in self.unrecovered_nodes]
         for node, target in self._targets.items():
             # An update that the node has lost may be on just one other node.
             if target is None and all(other in statuses for other in intact):
@@ -108,9 +108,11 @@ class DamagedNodes:
             await environment.sleep(_POLL_S)
         if Capability.MEMBERSHIP in environment.capabilities - find_lacking(self._system):
             deadline_ns = environment.now_ns() + int(PATIENCE_S * 1e9)
-            while environment.now_ns() < deadline_ns and await environment.is_any_running(self.unrecovered & {*nodes}):
+            while environment.now_ns() < deadline_ns and await environment.is_any_running(
+                self.unrecovered_nodes & {*nodes}
+            ):
                 await environment.sleep(_POLL_S)
-            if (refusing := sorted(self.unrecovered & {*nodes})) and self._leaves_majority(refusing):
+            if (refusing := sorted(self.unrecovered_nodes & {*nodes})) and self._leaves_majority(refusing):
                 await environment.on_all(refusing, environment.members.end)
                 environment.members.change(environment.nodes)
                 while not environment.members.is_complete:

@@ -77,7 +77,7 @@ class Members:
         await self._environment.damaged.forget(node)
 
     @property
-    def confirmed(self) -> frozenset[Node] | None:
+    def joined_nodes(self) -> frozenset[Node] | None:
         return None  # the leader reports the members
 
     def find_unfinished_change(self) -> str | None:
@@ -96,7 +96,7 @@ class Members:
         return node in self._vacant
 
     async def transfer(self, node: Node) -> str | None:
-        name = self._environment.member(node)[0] if self.confirmed is None else node
+        name = self._environment.member(node)[0] if self.joined_nodes is None else node
         connections = self._environment.admin_connections
         return await connections.call_adapter(_call_transfer, self._system, connections, name)
 
@@ -160,7 +160,7 @@ class SingleMembers(Members):
         await self._environment.clear(node)  # the member keeps its name until it has been removed
 
     @property
-    def confirmed(self) -> frozenset[Node]:
+    def joined_nodes(self) -> frozenset[Node]:
         return frozenset(self._environment.nodes) - self._vacant
 
     def find_unfinished_change(self) -> str | None:

@@ -196,7 +196,8 @@ class Axes(_Axes):  # type: ignore[misc]  # its fields are generated from `OPTIO
         """Check the names of faults here, unless an adapter may define them. Those are checked once it is loaded."""
         for text in self.nemesis if all(system in SYSTEMS for system in self.system) else ():
             try:
-                parse_nemesis(text, 1.0, [name for one in self.system for name in list_adapter_faults(SYSTEMS[one])])
+                custom = [fault for system in self.system for fault in list_adapter_faults(SYSTEMS[system])]
+                parse_nemesis(text, 1.0, custom)
             except UsageError as error:
                 raise ValueError(str(error).replace("--nemesis ", "nemesis ")) from None
         return self

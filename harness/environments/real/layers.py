@@ -6,7 +6,6 @@ The layers themselves are daemons beside each node; see `agent.layers`.
 from __future__ import annotations
 
 import math
-import posixpath
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
@@ -16,6 +15,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import asdict
 
+from splitbrain.harness.agent.data_files import list_data_paths
 from splitbrain.harness.agent.layers import CLOCK, DISK
 from splitbrain.harness.agent.measurements import DiskLayerState
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node, OutputRange
@@ -52,7 +52,7 @@ class NodeLayers:
         """Why each of the layers that cannot work here has been ruled out."""
         self._environment = environment
         self._call_agent = call_agent
-        self.spared = [path.removeprefix("data/") for path in map(posixpath.normpath, logs) if path.startswith("data/")]
+        self.spared = list_data_paths(logs)
         self._clock = MONOTONIC if clock == MONOTONIC else "wall"
         self._installed: frozenset[str] = frozenset()
         self._set_up: set[Node] = set()

@@ -50,7 +50,7 @@ class ChangedMembers(Injection, frozen=True):
         """Start the change in the background. Raises `NoTargetError` if too few other nodes would be left."""
         others = [node for node in environment.nodes if node not in self.nodes]
         needed = len(environment.nodes) // 2 + 1 if self.kind == "replace" else 1
-        if environment.members.confirmed is not None and len(self.nodes) > 1:
+        if environment.members.joined_nodes is not None and len(self.nodes) > 1:
             raise NoTargetError("the adapter changes one member at a time")
         if len(others) < needed:
             raise NoTargetError(f"{self.kind}: too few of {len(environment.nodes)} nodes would be left")

@@ -177,7 +177,7 @@ def test_faults_and_clients_follow_their_nodes_into_a_smaller_cluster():
 def test_a_wipe_of_a_minority_does_not_become_one_of_a_majority():
     schedule = [FaultWindow("wipe", MS, None, {"target": "minority"}, {"nodes": ["n1", "n3"]})]
     test = replace(define_case(seed=1), schedule=tuple(schedule))
-    assert [one.resolved for one in variants.restrict_to_nodes(test, ["n1", "n2", "n3"]).schedule] == [None]
+    assert [window.resolved for window in variants.restrict_to_nodes(test, ["n1", "n2", "n3"]).schedule] == [None]
 
 
 def test_the_faults_that_close_a_run_still_do_so_when_it_is_cut(tmp_path):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import posixpath
 import re
 import shutil
 import sys
@@ -15,6 +14,7 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 from msgspec.structs import replace
 
+from splitbrain.harness.agent.data_files import list_data_paths
 from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
 from splitbrain.harness.agent.stray_data import StrayData
 from splitbrain.harness.environments.base import (
@@ -309,7 +309,7 @@ class ProgramEnvironment(SimulatedEnvironment):
 
     async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
         with _as_failure(node):
-            return self._nodes[node].data_files.find(kind, pattern, self._spared)
+            return self._nodes[node].data_files.find(kind, pattern, list_data_paths(self._system.logs))
 
     async def copy_files(self, node: Node, pattern: str) -> None:
         with _as_failure(node):
@@ -319,11 +319,7 @@ class ProgramEnvironment(SimulatedEnvironment):
         target = self._nodes[node]
         target.kill()
         with _as_failure(node), target.host.disk.maintenance():
-            return target.data_files.damage(kind, pattern, seed, self._spared)
-
-    @property
-    def _spared(self) -> list[str]:
-        return [posixpath.relpath(log, "data") for log in self._system.logs]
+            return target.data_files.damage(kind, pattern, seed, list_data_paths(self._system.logs))
 
     async def read_file(self, node: Node, name: str) -> bytes | None:
         path = self._nodes[node].host.directory / name

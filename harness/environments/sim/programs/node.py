@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import posixpath
 import shlex
 import signal
 from collections.abc import Mapping, Sequence
@@ -12,7 +11,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.data_files import DataFiles
+from splitbrain.harness.agent.data_files import DataFiles, list_data_paths
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit, Slowdown
 from splitbrain.harness.agent.panics import MAX_OUTPUT_BYTES, add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
@@ -179,7 +178,7 @@ class ProgramNode:
             if disk.setting.volatile or has_errors:
                 self.kill()  # after a disk error, many correct programs stop serving until they are restarted
             if disk.setting.volatile:
-                disk.lose_power([posixpath.relpath(log, "data") for log in logs])
+                disk.lose_power(list_data_paths(logs))
                 self._recorder.note_power_failure(self.host.name)
             if has_errors:
                 self.error_output[-1] = self.error_output[-1]._replace(end=output.size)

@@ -176,7 +176,7 @@ def test_a_node_has_caught_up_once_it_has_what_all_others_had():
     damaged._starting.clear()
     for lasts, unrecovered in [((5, 5), {"n1"}), ((5, 5, 9), {"n1"}), ((9, 12, 12), set())]:
         damaged.observe(nodes, {node: NodeStatus(last=last) for node, last in zip(nodes, lasts, strict=False)})
-        assert damaged.unrecovered == unrecovered
+        assert damaged.unrecovered_nodes == unrecovered
 
 
 @given(st.integers(3, 9), st.sampled_from(MINORITY_TARGETS), st.data())
