@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from random import Random
 
 import msgspec
@@ -11,7 +11,8 @@ from msgspec import UNSET, UnsetType
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness import options
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
-from splitbrain.harness.errors import UsageError
+from splitbrain.harness.errors import UsageError, needs_linux
+from splitbrain.harness.escape import short
 from splitbrain.harness.explore.profiles import MIX
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
@@ -32,6 +33,8 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nemesis.selection import is_included, list_unsupported, missing_capabilities
 from splitbrain.harness.options import Options, Settings, parse_concurrency
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.support import declares, find_client_command
 from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.test import (
     LOAD_OPTIONS,
@@ -58,20 +61,21 @@ def define(
     operations: Operations | None = None,
     scenario: Scenario | None = None,
     given: Collection[str] = (),
+    say: Callable[[str], None] = lambda notice: None,
 ) -> Test:
     """Build a test from options. Raises a `UsageError` that lists all of their problems.
 
     A mixed rate and the profile are drawn from the seed. A `schedule` or a `scenario` replaces the faults of the
     options. `given` names options that the user has chosen even if they have their default. Imports any user code that
-    the options name.
+    the options name, and starts a client process to ask for its operations. `say` reports what is built for that.
     """
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
         raise UsageError("; ".join([*errors, *find_seed_problems(seed)]))
-    workload = test_options.workload or SYSTEMS.find(test_options.system).workloads[0]
-    promised = SYSTEMS.find(test_options.system).promised_consistency
-    is_eventual = promised == EVENTUAL and WORKLOADS.find(workload).can_be_eventual
-    nodes = _select_nodes(test_options)
+    system, nodes = SYSTEMS.find(test_options.system), _select_nodes(test_options, given)
+    offered = ask_client(system, test_options.client, say)
+    workload = select_workload(system, test_options.workload, offered)
+    is_eventual = system.promised_consistency == EVENTUAL and WORKLOADS.find(workload).can_be_eventual
     test = Test(
         environment=test_options.env,
         nodes=nodes,
@@ -88,6 +92,7 @@ def define(
         seed=seed,
         writers=MIN_WRITERS,
         consistency="eventual" if is_eventual else UNSET,
+        client_reports_leader=("status" in (offered or ()) and not declares(system, "has_leader")) or UNSET,
         **{name: values[name] for name in Settings.__struct_fields__},
         **{name: values[name] for name in options.OPTIONAL_SETTINGS if not options.is_omitted(name, values[name])},
     )
@@ -95,6 +100,33 @@ def define(
     test = test if scenario is None else with_scenario(test, scenario)
     test = test if schedule is None else with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
     return apply_profile(validate_test(test, runs_own_code=True))
+
+
+def ask_client(system: type[System], option: str | None, say: Callable[[str], None]) -> Collection[str] | None:
+    """Return the operations of the system's client process; None if it has none, or if they are not known."""
+    if (command := find_client_command(system, option)) is None or needs_linux():
+        return None
+    from splitbrain.harness.client_probe import ask_operations
+
+    return ask_operations(system, command, say)
+
+
+def select_workload(system: type[System], named: str | None, offered: Collection[str] | None) -> str:
+    """Return the named workload, or else the system's first for which a client process has `offered` all operations.
+
+    Raises `UsageError` if the client lacks one, and the adapter does not claim the workload.
+    """
+    if offered is None:
+        return named or system.workloads[0]
+    is_declared = declares(system, "workloads")
+    names = [named] if named else system.workloads if is_declared else ["cas-register", *WORKLOADS]
+    possible = next((name for name in names if {*WORKLOADS.find(name).calls} <= {*offered}), None)
+    if possible is None and not is_declared:
+        wanted = named or system.workloads[0]
+        needs = f"the workload {short(wanted)} needs {', '.join(WORKLOADS.find(wanted).calls)}"
+        hint = "`splitbrain workloads` lists the others"
+        raise UsageError(f"the client offers {short(', '.join(sorted(offered)) or 'nothing')}, but {needs}; {hint}")
+    return possible or names[0]
 
 
 def _adopt_recorded_tuning(test: Test, schedule: Schedule) -> Test:
@@ -166,8 +198,12 @@ def _list_optional_faults(test_options: Options) -> tuple[str, ...] | UnsetType:
     return tuple(name for name in DEFAULT.split(",") if name in unsupported) or UNSET
 
 
-def _select_nodes(test_options: Options) -> tuple[str, ...]:
-    """Return the names of the nodes: those of the machines if these exist already, else n1, n2 and so on."""
+def _select_nodes(test_options: Options, given: Collection[str]) -> tuple[str, ...]:
+    """Return the names of the nodes: those of the system or of existing machines, else n1, n2 and so on."""
+    if fixed := SYSTEMS.find(test_options.system).list_fixed_nodes():
+        if test_options.nodes != len(fixed) and ("nodes" in given or test_options.nodes != Options().nodes):
+            raise UsageError(f"--nodes {test_options.nodes}: the nodes are {', '.join(fixed)}; leave it out")
+        return fixed
     return (
         parse_node_names(test_options.env, test_options.hosts)
         if test_options.env in EXISTING_HOST_ENVIRONMENTS

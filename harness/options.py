@@ -11,7 +11,7 @@ import re
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from types import NoneType
-from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Final, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import UnsetType
@@ -22,7 +22,8 @@ from splitbrain.harness.environments.clock_modes import CLOCKS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, parse_nemesis
-from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems import SYSTEMS, find_system_flag
+from splitbrain.harness.systems.client import split_command
 from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.untrusted import CodeName, Word
 from splitbrain.harness.workloads import WORKLOADS
@@ -45,7 +46,7 @@ class Option(msgspec.Struct, frozen=True):
     An `axis` may have several values in a campaign, separated by commas unless a value itself `has_commas`. The option
     applies only to the listed `environments`, or to all if none is listed. `minimum` and `maximum` bound a number;
     without `minimum` it must be greater than 0. `parse` raises `UsageError` for an invalid string. `word` is a keyword
-    that is accepted in place of a number. A field of `Settings` that `is_sensitive` is never taken from a record.
+    that is accepted in place of a number. An option that `is_sensitive` is never taken from a record.
     `name`, `kind` and `default` are copied from the annotated field.
     """
 
@@ -232,6 +233,14 @@ class OptionalSettings:
     drop_data: Annotated[
         bool | UnsetType, Option("Delete the nodes' data directories after the run; their logs are kept")
     ]
+    client: Annotated[
+        str | UnsetType,
+        Option(
+            "A program in any language, with its arguments, that replaces the system's client",
+            parse=split_command,
+            is_sensitive=True,
+        ),
+    ]
 
 
 Fields = Mapping[str, tuple[object, object]]
@@ -325,6 +334,8 @@ class Options(Settings, frozen=True, kw_only=True):
     ] = 5.0
     time_limit: Annotated[float, Option("Seconds of operations and faults", maximum=MAX_SECONDS)] = 30.0
     declare(vars(), DERIVED_FIELDS)
+    if TYPE_CHECKING:  # one of the declared fields
+        client: str | None = None
 
 
 def describe_system(system: str, mutant: str | None) -> str:
@@ -363,7 +374,8 @@ def to_arguments(values: Mapping[str, object]) -> list[str]:
     arguments: list[str] = []
     for name, option in OPTIONS.items():
         if not is_omitted(name, value := values.get(name)):
-            arguments += [option.flag] if value is True else [option.flag, format_value(value)]
+            flag = find_system_flag(str(value)) if name == "system" else option.flag
+            arguments += [flag] if value is True else [flag, format_value(value)]
     return arguments
 
 

@@ -45,6 +45,12 @@ NODE_FILES = "node-files.json"
 STATUS_LOG = "status.jsonl"
 """How each real node was doing over time; see `run.monitors`."""
 
+CLIENT_LOG = "client.log"
+"""Beside the logs of a node: what the processes of its clients have printed."""
+
+HELPER_LOGS = "helper-logs"
+"""The directory with the log of each helper service of a Compose project."""
+
 PRINTED_LINES = "output.jsonl"
 """What a simulated program printed, and when, in its node's directory; see `environments.sim.programs.output`."""
 

@@ -30,6 +30,7 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.options import MAX_SECONDS, MIN_INTERVAL_S
 from splitbrain.harness.replay.command import user_code_flags
 from splitbrain.harness.systems import SYSTEMS, can_simulate
+from splitbrain.harness.systems.support import declares
 from splitbrain.harness.test import (
     MAX_OPERATIONS,
     MAX_SEED,
@@ -116,14 +117,19 @@ def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[s
         yield f"scenario: {', '.join(names)}: only possible between nodes; use --nodes 2 or more"
     if test.environment == "sim" and can_simulate(test.system) and any(isinstance(step, WaitForLog) for step in steps):
         yield "scenario: it waits for a log line, but the simulated Raft writes no logs; use --env local or docker"
-    yield from find_role_problems(scenario, test.nodes, custom is None or SYSTEMS.find(test.system).has_leader)
+    yield from find_role_problems(scenario, test.nodes, custom is None or test.has_leader)
 
 
 def _find_support_problems(test: Test) -> list[str]:
     """Return a message for each workload, operation, mutant or setting of the test that is not supported."""
     system, workload = SYSTEMS.find(test.system), WORKLOADS.find(test.workload)
     errors = []
-    if test.workload in WORKLOADS and not is_served(workload, system.workloads):
+    is_up_to_client = test.client_command is not None and not declares(system, "workloads")
+    if (fixed := test.fixed_nodes) and fixed != test.nodes:
+        errors.append(
+            f"the test has the nodes {short(', '.join(test.nodes))}, but {system.name} has {', '.join(fixed)}"
+        )
+    if test.workload in WORKLOADS and not (is_up_to_client or is_served(workload, system.workloads)):
         errors.append(f"--workload {workload.name}: {system.name} serves {', '.join(system.workloads)}")
     if unknown := {op.f for op in test.operations or ()}.difference(known := workload.operation_names()):
         errors.append(f"operations: {workload.name} has no {short(min(unknown))}; choose from {', '.join(known)}")

@@ -13,6 +13,8 @@ from collections.abc import Collection
 from pathlib import Path
 from random import Random
 
+from .mounts import list_mounts
+
 TRUNCATE, FLIP, DELETE, ROLLBACK = KINDS = ("truncate", "flip", "delete", "rollback")
 
 ALL_FILES = "**/*"
@@ -114,9 +116,7 @@ class DataFiles:
         refusal = "and faults change only the directories that this run has created"
         if self._data.is_symlink():
             raise OSError(f"node.data is a symbolic link, {refusal}")
-        for line in Path("/proc/self/mounts").read_text(encoding="utf-8", errors="replace").splitlines():
-            _, target, kind, *_ = line.split(" ")
-            mount = Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), target))
+        for mount, kind in list_mounts():
             if mount.is_relative_to(self._data) and not (mount == self._data and kind.startswith(_OWN_FILE_SYSTEMS)):
                 raise OSError(f"{mount} is a mount point, {refusal}")
 

@@ -110,11 +110,19 @@ class FaultLayers:
         if daemon is not None and os.readlink(f"/proc/{daemon.pid}/ns/mnt") != os.readlink("/proc/self/ns/mnt"):
             mounts.enter_namespace(daemon.pid)
 
-    def install(self, has_disk: bool, clock: str | None, is_machine_shared: bool, is_for_image: bool) -> None:
+    def install(
+        self,
+        has_disk: bool,
+        clock: str | None,
+        is_machine_shared: bool,
+        is_for_image: bool,
+        targets: Mapping[str, str] | None = None,
+    ) -> None:
         """Start the daemons. `clock` is `wall`, `monotonic` or None.
 
         With `is_machine_shared`, the agent and all that it starts move to a private mount namespace. With
-        `is_for_image`, the programs run in other containers, into which the launcher copies the mount.
+        `is_for_image`, the programs run in other containers, into which the launcher copies the mount. It also
+        mounts, at each of the `targets` there, the given directory relative to the data directory.
         """
         self._root.mkdir(exist_ok=True)
         options = ["--any-user"] if is_for_image else []
@@ -123,7 +131,8 @@ class FaultLayers:
                 mounts.create_private_namespace()
             self._disk.start(str(self._data), str(self._disk.socket))
             options += ["--disk-socket", str(self._disk.socket)]
-            options += ["--share-mount", str(self._data)] if is_for_image else []
+            for target, name in sorted({str(self._data): ".", **(targets or {})}.items()) if is_for_image else ():
+                options += ["--share-mount", str(self._data / name), target]
         if clock is not None:
             self._clock_marker.touch()
             options += ["--clock", clock]

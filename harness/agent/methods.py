@@ -182,9 +182,16 @@ class Agent:
         """Return why each of these layers cannot work here, for those that cannot."""
         return find_obstacles(layers, self._directory)
 
-    def install_layers(self, has_disk: bool, clock: str | None, is_machine_shared: bool, is_for_image: bool) -> None:
+    def install_layers(
+        self,
+        has_disk: bool,
+        clock: str | None,
+        is_machine_shared: bool,
+        is_for_image: bool,
+        targets: Mapping[str, str] | None = None,
+    ) -> None:
         """Start the daemons of the layers. All later commands run under them."""
-        self._layers.install(has_disk, clock, is_machine_shared, is_for_image)
+        self._layers.install(has_disk, clock, is_machine_shared, is_for_image, targets)
 
     def share_disk(self, pid: int) -> None:
         """Make the disk layer visible in the mount namespace of that process too."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
+import re
+import stat
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,7 +16,7 @@ _RECURSIVE_SLAVE = 0x80000 | 0x4000  # MS_SLAVE | MS_REC
 _MNT_DETACH = 0x2
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on all architectures
 _AT_FDCWD = -100
-_OPEN_TREE_CLONE = 0x1
+_OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _MOVE_MOUNT_F_EMPTY_PATH = 0x4
 
 
@@ -35,13 +37,21 @@ def unmount(target: Path) -> None:
     libc.call("umount2", bytes(target), _MNT_DETACH)
 
 
-def share_mount(path: Path, namespace: int) -> None:
-    """Mount the file system at `path` at the same path in another namespace, unless it is there already.
+def share_mount(path: Path, namespace: int, target: Path | None = None) -> None:
+    """Mount the directory at `target`, by default the same path, in another namespace, unless it is there already.
 
-    `namespace` is an open descriptor. This needs no mount propagation, so nothing is mounted anywhere else.
+    `namespace` is an open descriptor. This needs no mount propagation, so nothing is mounted anywhere else. What is
+    mounted below the target stays visible.
     """
-    if code := run_in_child(lambda: _attach_copy(path, namespace)):
+    if code := run_in_child(lambda: _attach_copy(path, namespace, target or path)):
         raise OSError(code, f"cannot mount {path} in another namespace: {os.strerror(code)}")
+
+
+def list_mounts() -> list[tuple[Path, str]]:
+    """Return the mount point and the type of each file system in this process's namespace."""
+    lines = Path("/proc/self/mounts").read_text(encoding="utf-8", errors="replace").splitlines()
+    fields = (line.split(" ")[1:3] for line in lines)
+    return [(Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), path)), kind) for path, kind in fields]
 
 
 def run_in_child(work: Callable[[], None]) -> int:
@@ -59,8 +69,19 @@ def run_in_child(work: Callable[[], None]) -> int:
     return code if code >= 0 else errno.EPERM  # a seccomp filter may kill instead of refusing
 
 
-def _attach_copy(path: Path, namespace: int) -> None:
+def _attach_copy(path: Path, namespace: int, target: Path) -> None:
     copy = libc.system_call(_OPEN_TREE, _AT_FDCWD, bytes(path), _OPEN_TREE_CLONE)
     libc.call("setns", namespace, _CLONE_NEWNS)
-    if path.stat().st_dev != os.fstat(copy).st_dev:
-        libc.system_call(_MOVE_MOUNT, copy, b"", _AT_FDCWD, bytes(path), _MOVE_MOUNT_F_EMPTY_PATH)
+    if (target := target.resolve()).stat().st_dev == os.fstat(copy).st_dev:
+        return
+    below = {mount for mount, _ in list_mounts() if target in mount.parents}
+    trees = {
+        mount: libc.system_call(_OPEN_TREE, _AT_FDCWD, bytes(mount), _OPEN_TREE_CLONE | _AT_RECURSIVE)
+        for mount in below
+        if below.isdisjoint(mount.parents)
+    }
+    for mount, tree in {target: copy, **trees}.items():
+        if not mount.exists():
+            mount.parent.mkdir(parents=True, exist_ok=True)
+            mount.mkdir() if stat.S_ISDIR(os.fstat(tree).st_mode) else mount.touch()
+        libc.system_call(_MOVE_MOUNT, tree, b"", _AT_FDCWD, bytes(mount), _MOVE_MOUNT_F_EMPTY_PATH)

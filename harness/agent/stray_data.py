@@ -180,7 +180,7 @@ class StrayData:
                     self._found.add(file.path)
 
     def _may_be_data(self, path: str) -> bool:
-        if path in self._ignored:
+        if any(f"{path}/".startswith(f"{ignored}/") for ignored in self._ignored):
             return False
         if path.startswith(inside := f"{self._directory}/"):
             relative = path.removeprefix(inside)

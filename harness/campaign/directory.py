@@ -40,7 +40,7 @@ from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link
 from splitbrain.harness.stored_runs import legacy
 from splitbrain.harness.stored_runs.files import Assignment, NameOrNone, Seed
 from splitbrain.harness.stored_runs.jobs import Cell, Job
-from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems import SYSTEMS, find_system_flag, is_compose_file
 from splitbrain.harness.untrusted import BadRecord, Integer, Timestamp
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
@@ -87,17 +87,22 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         return " ".join(["splitbrain campaign", shell(str(path)), "--resume", *self.user_code_options()])
 
     def user_code_options(self) -> list[str]:
-        """Return `--system` and `--workload` options, with all their values, for the axes that refer to user code.
+        """Return the options, with all their values, for the axes that refer to user code, and for a client.
 
         A record alone must never cause user code to be imported, so the user has to repeat these options.
         """
-        axes = self.load_plan().axes
-        candidates = (("--system", SYSTEMS, axes.system), ("--workload", WORKLOADS, axes.workload))
-        return [
+        plan = self.load_plan()
+        axes = plan.axes
+        candidates = (
+            (find_system_flag(min(axes.system, key=is_compose_file)), SYSTEMS, axes.system),
+            ("--workload", WORKLOADS, axes.workload),
+        )
+        flags = [
             f"{flag} {shell(','.join(names))}"
             for flag, registry, names in candidates
             if any(map(registry.is_user_code, names))
         ]
+        return [*flags, f"--client {shell(plan.client)}"] if plan.client else flags
 
     def jobs(self) -> list[Job]:
         """Return the jobs of the campaign, or of its shard, in order."""

@@ -77,7 +77,7 @@ def _find_shrinkable_failures(
 
 
 def _is_shrunk_in_simulator(cell: Cell) -> bool:
-    return cell.system == Raft.name or cell.env == "sim"
+    return (cell.system == Raft.name and not cell.client) or cell.env == "sim"
 
 
 def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, say: Say) -> float:

@@ -59,6 +59,7 @@ class Results(msgspec.Struct, frozen=True):
     that the faults need and the environment has, even if this machine lacks them. A gate requires their faults.
     `points` are the crash points of a run with the disk layer. `profile` is that of the seed, with `--nemesis explore`.
     `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
+    `images` has the id of the image of each Compose service, or of each image that the adapter names.
     """
 
     verdict: Verdict
@@ -92,6 +93,7 @@ class Results(msgspec.Struct, frozen=True):
     failovers: int | UnsetType = UNSET
     expects_failover: bool = False
     warnings: Mapping[str, str] = {}
+    images: Mapping[str, str] | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -153,6 +155,7 @@ def judge(
         began_ns=observations.began_ns,
         system_version=observations.system_version,
         programs=observations.programs,
+        images=observations.images or UNSET,
         rounds=observations.rounds or UNSET,
         points=UNSET if observations.points is None else list_point_rows(observations.points, faults),
         profile=test.profile or UNSET,
@@ -243,7 +246,7 @@ def _find_deciding_check(
 
 
 def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dict[str, Check]:
-    """Return the checks of a run in which a fault layer failed, and may have caused any violation."""
+    """Return the checks of a run in which a fault layer or a client failed, and may have caused any violation."""
     withdrawn = {
         name: Check(Verdict.UNKNOWN, f"not held against the system: {check.reason}")
         for name, check in checks.items()

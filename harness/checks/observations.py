@@ -60,7 +60,7 @@ class RunObservations(msgspec.Struct):
     - `points`: how often the nodes came to each crash point; None without the disk layer.
     - `ended_early_ns`: when `--fail-fast` saw a violation.
     - `main_phase_ends_ns`: when each main phase ended, if the time limit did not decide that.
-    - `programs` and `system_version`: what the nodes run, which is found out once the cluster has formed.
+    - `programs`, `images` and `system_version`: what the nodes run, which is found out once the cluster has formed.
     """
 
     failure: str | None = None
@@ -93,4 +93,5 @@ class RunObservations(msgspec.Struct):
     ended_early_ns: int | None = None
     main_phase_ends_ns: Sequence[int] = ()
     programs: Mapping[Node, Program] = {}
+    images: Mapping[str, str] = {}
     system_version: str = ""

@@ -20,6 +20,7 @@ import msgspec
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.flags import (
+    ComposeFlag,
     axis_parameters,
     build_dataclass,
     dataclass_parameters,
@@ -30,8 +31,9 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.gate import GateOptions, GateRunner, print_decision
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
-from splitbrain.harness.escape import short
+from splitbrain.harness.escape import shell, short
 from splitbrain.harness.options import PLAN_KEYS, declare, is_omitted
+from splitbrain.harness.systems import choose_system
 from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
@@ -103,6 +105,7 @@ def campaign_command(
     flag_values: dict[str, Any],
     *,
     plan: Annotated[Path | None, Argument(help="A TOML plan, or with --resume a campaign directory.")] = None,
+    compose: ComposeFlag = None,
     shard: Annotated[str, Flag(help="Run only shard I of N, such as 2/8.")] = "1/1",
     engine: Annotated[str, Flag(help="Where to run: pool (this machine) or dask.")] = "pool",
     scheduler: Annotated[str | None, Flag(help="The address of the dask scheduler.")] = None,
@@ -129,6 +132,7 @@ def campaign_command(
         raise UsageError("--dry-run: only for new campaigns; omit --resume")
     terminal = Terminal(json)
     shard_spec = parse_shard(shard)
+    flag_values["system"] = choose_system(flag_values["system"], compose)
     options = _drop_unset(axes=_parse_axes(flag_values), **build_dataclass(PlanOptions, flag_values).to_plan_table())
     gate_runner = _create_gate_runner(build_dataclass(GateOptions, flag_values), gate, options, terminal)
     if gate_runner is not None and not dry_run:
@@ -146,7 +150,7 @@ def campaign_command(
             return
         executor = _create_executor(engine, scheduler, loaded_plan, terminal)
         _prune_store(store, loaded_plan, terminal)
-        campaign, definition = _create_campaign(store, loaded_plan, shard_spec)
+        campaign, definition = _create_campaign(store, loaded_plan, shard_spec, terminal)
     with nullcontext() if resume else _remove_if_start_fails(campaign):
         summary = _run_campaign(campaign, definition, loaded_plan, executor, on_failure, gate_runner, terminal)
     _prune_store(campaign.store, loaded_plan, terminal, campaign)
@@ -203,10 +207,12 @@ def _prune_store(store: Path, plan: Plan, terminal: Terminal, current: CampaignD
         terminal.best_effort(f"pruning {store}", step)
 
 
-def _create_campaign(store: Path, plan: Plan, shard_spec: tuple[int, int]) -> tuple[CampaignDirectory, Definition]:
+def _create_campaign(
+    store: Path, plan: Plan, shard_spec: tuple[int, int], terminal: Terminal
+) -> tuple[CampaignDirectory, Definition]:
     from splitbrain.harness.campaign.create import create_campaign
 
-    campaign = create_campaign(store, plan, shard_spec)
+    campaign = create_campaign(store, plan, shard_spec, terminal.say)
     with _remove_if_start_fails(campaign):
         return campaign, campaign.definition()
 
@@ -254,8 +260,11 @@ def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
 
     trusted = {name for axis in (user_plan.axes.system, user_plan.axes.workload) for name in axis}
     flags = {word for cell in definition.cells for word in user_code_flags(cell.system, cell.workload or "")}
-    if any(shlex.split(flag)[1] not in trusted for flag in flags):
-        missing = " ".join(definition.user_code_options() or sorted(flags))
+    clients = {
+        f"--client {shell(cell.client)}" for cell in definition.cells if cell.client not in (None, user_plan.client)
+    }
+    if clients or any(shlex.split(flag)[1] not in trusted for flag in flags):
+        missing = " ".join(dict.fromkeys([*(definition.user_code_options() or sorted(flags)), *clients]))
         raise UsageError(f"--resume: the campaign runs custom code; if you trust it, add {missing}")
 
 

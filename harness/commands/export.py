@@ -13,7 +13,7 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.models.properties import is_property_model
 from splitbrain.harness import escape
-from splitbrain.harness.commands.console.flags import option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.definition import fix_tuning, with_scenario, with_schedule
@@ -35,6 +35,7 @@ from splitbrain.harness.shrink.original import find_run
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
+from splitbrain.harness.systems import choose_system
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted import require_file
 from splitbrain.harness.validation import validate_test
@@ -55,6 +56,7 @@ def export_command(
         str | None,
         Flag(help="The custom adapter, if the test needs it. For safety, code named only in the artefact is not run."),
     ] = None,
+    compose: ComposeFlag = None,
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
 ) -> None:
@@ -66,7 +68,7 @@ def export_command(
     counterexample. With --live, the test starts the system and injects the faults again, so it fails until the bug is
     fixed.
     """
-    artefact, hints = read_artefact(path), []
+    artefact, hints, system = read_artefact(path), [], choose_system(system, compose)
     recorded = validate_test(artefact.definition)
     if recorded.environment == SimEnvironment.name:
         # Only programs have `versions`. Earlier releases exported a subclass of the built-in Raft without --system,

@@ -17,7 +17,7 @@ from click.exceptions import Abort, Exit
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.commands.console.execution import execute, print_results
-from splitbrain.harness.commands.console.flags import option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
@@ -42,6 +42,7 @@ from splitbrain.harness.shrink.original import find_run
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, create_run_directory
 from splitbrain.harness.stored_runs.run import SavedResults
+from splitbrain.harness.systems import choose_system
 from splitbrain.harness.test import Test
 from splitbrain.harness.validation import validate_test
 from splitbrain.harness.version import VERSION
@@ -66,6 +67,7 @@ def replay_command(
     system: Annotated[
         str | None, Flag(help="The custom adapter, if any. For safety, code named only in the artefact is not run.")
     ] = None,
+    compose: ComposeFlag = None,
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[
         str | None, Flag(help="Hosts to replay on, for ssh and attach. For safety, the artefact's hosts are not used.")
@@ -95,7 +97,7 @@ def replay_command(
             raise
         terminal.say(str(error))
         raise Exit(CANNOT_TELL) from error
-    definition = with_hosts(with_code(artefact.definition, system, workload), env, hosts)
+    definition = with_hosts(with_code(artefact.definition, choose_system(system, compose), workload), env, hosts)
     definition = with_sensitive_settings(definition, env, settings)
     artefact = msgspec.structs.replace(artefact, definition=definition)
     if fail_fast and not definition.fail_fast:  # the replay may end sooner, so its digest cannot be compared

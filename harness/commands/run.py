@@ -9,7 +9,7 @@ from typing import Annotated, Any
 from click.exceptions import Exit
 
 from splitbrain.harness.commands.console.execution import execute, print_failure, print_results
-from splitbrain.harness.commands.console.flags import option_parameters, select_given, with_parameters
+from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
@@ -19,12 +19,14 @@ from splitbrain.harness.options import Options
 from splitbrain.harness.run.environment import choose, require_possible
 from splitbrain.harness.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.store import claim_directory, create_run_directory
+from splitbrain.harness.systems import choose_system
 
 
 @with_parameters(option_parameters())
 def run_command(
     options: dict[str, Any],
     *,
+    compose: ComposeFlag = None,
     scenario: Annotated[
         Path | None,
         Flag(metavar="FILE", help="Instead of random faults, repeat the scenario in this file until a round fails."),
@@ -39,6 +41,8 @@ def run_command(
     Exits with 0 if every check passes (valid), 1 if any fails (invalid), 2 if the result is unknown.
     """
     steps, given = None, select_given(options)
+    if (system := choose_system(given.get("system"), compose)) is not None:
+        options["system"] = given["system"] = system
     if scenario is not None:
         refuse_replaced_options(given)
         steps, merged = load_scenario(scenario, given)
@@ -46,9 +50,9 @@ def run_command(
     environment, reason = choose(options["env"])
     test_options = Options(**{**options, "env": environment})
     seed = random.SystemRandom().randrange(1 << 31) if seed is None else seed
-    test = define(test_options, seed, scenario=steps, given=given)
-    require_possible(test)
     terminal = Terminal(json)
+    test = define(test_options, seed, scenario=steps, given=given, say=terminal.say)
+    require_possible(test)
     if options["env"] != environment:
         terminal.say(f"environment {environment}: {reason}")
     clean_up_dead_runs(terminal)

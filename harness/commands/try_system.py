@@ -13,7 +13,7 @@ from typing import Annotated, Any
 from click.exceptions import Exit
 
 from splitbrain.harness import options as options_table
-from splitbrain.harness.commands.console.flags import option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
@@ -25,8 +25,8 @@ from splitbrain.harness.options import Options
 from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
 from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
 from splitbrain.harness.smoke_test.runner import Finding, StepOutcome, run_smoke_test
-from splitbrain.harness.store import RunDirectory
-from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.store import CLIENT_LOG, RunDirectory
+from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.base import System, has_built_in_nodes
 from splitbrain.harness.test import Test
 
@@ -57,24 +57,29 @@ def _select_shared_parameters() -> Mapping[str, Parameter]:
 def try_command(
     options: dict[str, Any],
     *,
-    system: Annotated[str, Argument(help="The adapter, as kv.py or package.module:Class.", metavar="SYSTEM")],
+    system: Annotated[
+        str | None, Argument(help="The adapter, as kv.py or package.module:Class.", metavar="[SYSTEM]")
+    ] = None,
+    compose: ComposeFlag = None,
     json: Annotated[bool, Flag("--json", help="Print only the findings, as one JSON object.")] = False,
 ) -> None:
     """Smoke-test a system adapter: check that its nodes start, serve clients, and can have faults injected.
 
     Exits with 0 if all steps pass, 1 if a step fails, 2 if a step was skipped.
     """
-    environment = _choose_environment(options["env"], SYSTEMS.find(system))
+    if (system := choose_system(system, compose)) is None:
+        raise UsageError("SYSTEM: missing; name an adapter such as kv.py, or give --compose FILE")
+    system_class, given, terminal = SYSTEMS.find(system), select_given(options), Terminal(json)
+    environment = _choose_environment(options["env"], system_class)
+    options["nodes"] = given.get("nodes", len(system_class.list_fixed_nodes()) or _NODES)
     test_options = Options(
         **{**options, "env": environment, "system": system, "nemesis": "none", "concurrency": _CLIENTS}
     )
-    test = define(test_options, seed=1)
+    test = define(test_options, seed=1, given=given.keys() & {"nodes"}, say=terminal.say)
     require_possible(test)
-    terminal = Terminal(json)
     clean_up_dead_runs(terminal)
     enter_namespace(environment)
     ignore_proxies()
-    system_class = SYSTEMS.find(system)
     if not json:
         terminal.lines(
             [f"{system_class.name} with {len(test.nodes)} nodes, {test.workload}, environment {environment}"]
@@ -110,7 +115,7 @@ def _run_in_scratch_directory(
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
         environment = create_environment(test, adapter, directory.path, terminal.say)
-        logs = [Path(node, Path(log).name) for node in test.nodes for log in adapter.logs]
+        logs = [Path(node, Path(log).name) for node in test.nodes for log in (*adapter.logs, CLIENT_LOG)]
         try:
             findings = run_smoke_test(test, environment, adapter, directory, on_result)
         except EnvironmentFailure:
@@ -153,7 +158,7 @@ def _choose_environment(name: str, system: type[System]) -> str:
         raise UsageError(f"--env sim: the simulator does not run the command of {system.name}; use local or docker")
     if name != AUTO:
         return choose(name)[0]
-    candidates = ("docker", "local") if system.image is not None else ("local", "docker")
+    candidates = ("docker", "local") if system.image or system.list_fixed_nodes() else ("local", "docker")
     reasons = {candidate: why_unavailable(ENVIRONMENTS[candidate]) for candidate in candidates}
     for candidate, reason in reasons.items():
         if reason is None:

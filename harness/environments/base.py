@@ -200,6 +200,10 @@ class Connections(Runtime):
         """Return where the node is, with the address and port at which the harness reaches it."""
         raise EnvironmentFailure(f"{node}: a simulated node has no address")
 
+    async def is_healthy(self, node: Node) -> bool | None:
+        """Return whether the node passes the health check of its container; None if it has none."""
+        return None
+
     async def call_adapter(self, function: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
         """Return the result of code that uses the adapter to reach the nodes, such as `system.ask_status`.
 
@@ -527,6 +531,15 @@ class Machines(Runtime):
         Raises `UsageError` if that is impossible here, `EnvironmentFailure` if it failed.
         """
 
+    async def continue_startup(self) -> str | None:
+        """After `setup`, start what had to wait for the nodes. Return what is not ready yet; None if all is."""
+        return None
+
+    @property
+    def may_have_old_data(self) -> bool:
+        """Whether the nodes may begin with keys that an earlier run has written."""
+        return self.is_formed
+
     @classmethod
     def why_no_layers(cls, service: str | None) -> str | None:
         """Return why nodes can never have a disk or clock layer here; None if they may. `service` is the system's."""
@@ -640,8 +653,8 @@ class Environment(Machines, FaultActions, Connections):
     """Where nodes run. Create one for each run; `setup` and `teardown` bracket its use."""
 
     capabilities = frozenset(Capability) - {Capability.PACKET_REPLAY}
-    image_ids: Sequence[str] = ()
-    """After `setup`: the digests of the system's own images, if nodes run in those."""
+    images: Mapping[str, str] = {}
+    """After `setup`: the digests of the system's own images, if nodes run in those, by name or by service."""
 
     def __init__(self, nodes: tuple[Node, ...], say: Callable[[str], None]) -> None:
         """`say` takes one-line notices for the user, such as what is being built."""

@@ -41,6 +41,10 @@ class StrayDataSearch:
         self._call, self._list_paths, self._logs, self._private = call, list_paths, logs, private
         self._watched: set[str] = set()
 
+    def ignore(self, directories: Iterable[str]) -> None:
+        """Leave out these directories, at which nodes see `node.data`."""
+        self._logs = [*self._logs, *directories]
+
     async def mark(self, node: str) -> None:
         """Begin a period in which the running node serves updates."""
         named = sorted(self._list_paths(node))

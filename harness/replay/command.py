@@ -6,7 +6,7 @@ from typing import Protocol
 
 from splitbrain.harness import options
 from splitbrain.harness.escape import shell
-from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems import SYSTEMS, find_system_flag
 from splitbrain.harness.workloads import WORKLOADS
 
 
@@ -22,18 +22,18 @@ class RecordedTest(Protocol):
 
 
 SENSITIVE_SETTINGS = tuple(name for name, option in options.OPTIONS.items() if option.is_sensitive)
-"""The settings that are never taken from a record: the image that runs as root, the subnet, and SSH trust."""
+"""The settings that no record may supply: the image that runs as root, the subnet, SSH trust and the client."""
 
 
 def sensitive_settings(test: RecordedTest | options.Settings) -> dict[str, object]:
     """Return the test's `SENSITIVE_SETTINGS` that differ from their defaults."""
     values = {name: getattr(test, name) for name in SENSITIVE_SETTINGS}
-    return {name: value for name, value in values.items() if value != options.OPTIONS[name].default}
+    return {name: value for name, value in values.items() if value and value != options.OPTIONS[name].default}
 
 
 def user_code_flags(system: str, workload: str) -> list[str]:
     """Return the shell-quoted `--system` and `--workload` flags for code outside the installed packages, if any."""
-    flags = [f"--system {shell(system)}"] if SYSTEMS.is_user_code(system) else []
+    flags = [f"{find_system_flag(system)} {shell(system)}"] if SYSTEMS.is_user_code(system) else []
     return [*flags, *([f"--workload {shell(workload)}"] if WORKLOADS.is_user_code(workload) else [])]
 
 

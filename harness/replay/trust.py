@@ -45,7 +45,12 @@ def with_hosts(test: Test, env: str | None, hosts: str | None) -> Test:
 def with_sensitive_settings(test: Test, env: str | None, values: Mapping[str, object]) -> Test:
     """Return the test with the user's `SENSITIVE_SETTINGS`. Raises `UsageError` if a recorded one is missing."""
     settings = {name: value for name, value in values.items() if value != options.OPTIONS[name].default}
-    recorded = sensitive_settings(test) if env in (None, AUTO, test.environment) else {}
+    stays = env in (None, AUTO, test.environment)
+    recorded = {
+        name: value
+        for name, value in sensitive_settings(test).items()
+        if stays or not options.OPTIONS[name].environments
+    }
     if missing := {name: value for name, value in recorded.items() if name not in settings}:
         flags = shlex.join(options.to_arguments(missing))
         raise UsageError(f"the recorded test has security-sensitive settings; if you trust them, add {flags}")

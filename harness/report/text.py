@@ -147,7 +147,7 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
     ]
     if results.verdict == Verdict.INVALID:
         lines.append(f"to replay      {replay_command(str(run), test)}")
-        uses_simulator = test.environment == "sim" or can_simulate(test.system)
+        uses_simulator = test.environment == "sim" or (can_simulate(test.system) and not test.client)
         if test.operations is None and (uses_simulator or (test.hosts is None and not test.scenario)):
             flags = user_code_flags(test.system, test.workload) if uses_simulator else list_confirmations(test)
             lines.append(f"to shrink      {' '.join(['splitbrain shrink', escape.shell(str(run)), *flags])}")

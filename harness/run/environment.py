@@ -22,6 +22,7 @@ from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
+from splitbrain.harness.systems.support import declares
 from splitbrain.harness.test import Test
 
 if TYPE_CHECKING:
@@ -71,11 +72,13 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
     # Without disk faults, a separate small disk would only risk running full.
     layers = test.select_layers(system) | ({"disk"} if test.needs_points else set())
     disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
+    _require_environment(test)
     if test.environment == "docker":
+        from splitbrain.harness.compose.environment import ComposeEnvironment
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
         from splitbrain.harness.environments.docker.system_image import PodEnvironment
 
-        return (PodEnvironment if system.image else DockerEnvironment)(
+        return (ComposeEnvironment if test.fixed_nodes else PodEnvironment if system.image else DockerEnvironment)(
             test.nodes,
             say,
             system,
@@ -111,10 +114,22 @@ def create_environment(test: Test, system: System, directory: Path, say: Callabl
 
 def require_possible(test: Test) -> None:
     """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
+    _require_environment(test)
     if is_simulated_program(SYSTEMS.find(test.system), test.environment):
         _require_simulated_programs(test.system)
     if test.environment == "ssh":
         ssh_access(test)
+
+
+def _require_environment(test: Test) -> None:
+    """Raise `UsageError` if the test's Compose file or client process is impossible in its environment."""
+    if test.fixed_nodes and test.environment != "docker":
+        reason = why_unavailable(ENVIRONMENTS["docker"]) or f"use --env docker instead of {test.environment}"
+        raise UsageError(f"{test.system}: a Compose project needs Docker: {reason}")
+    if test.environment == "sim" and test.client_command is not None:
+        raise UsageError("--env sim: a client process needs real nodes; choose docker, local, ssh or attach")
+    if test.fixed_nodes and test.client_command is None and not declares(SYSTEMS.find(test.system), "client"):
+        raise UsageError(f"{test.system}: there is no client; add `client` to x-splitbrain, or give --client COMMAND")
 
 
 def _require_simulated_programs(system: str) -> None:

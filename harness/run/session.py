@@ -197,7 +197,7 @@ class Session:
             return None
         self.observations.leadership = cluster.leadership
         self.observations.programs = programs = await find_programs(self.environment, self.system)
-        self.observations.system_version = self._version.describe(programs, self.environment.image_ids)
+        self.observations.system_version = self._version.describe(programs, [*self.environment.images.values()])
         if self._policy.watches_exits:
             self.environment.spawn(self._exit_watch.poll_forever())
         if self._policy.watches_machines:
@@ -311,7 +311,9 @@ class Session:
         incomplete.
         """
         try:
-            self.observations.layer_failure = await self.environment.find_layer_failure(is_final=True)
+            retraction = await self._close_client_processes()
+            self.observations.layer_failure = await self.environment.find_layer_failure(is_final=True) or retraction
+            self.observations.images = self.environment.images
             await stop_abandoned_faults(self.environment)
             await self._fetch_logs()
         finally:
@@ -323,6 +325,18 @@ class Session:
                 self.undo_log.close(is_clean)
 
     # -- helpers of the phases
+
+    async def _close_client_processes(self) -> str | None:
+        """Stop the client processes, if there are any. Return why their replies cannot be trusted, if that is so."""
+        if (pool := self.system.client_processes) is None:
+            return None
+        observations = self.observations
+        if pool.last_failure and observations.unserved and not observations.unrecovered:
+            cause = f"the client {pool.last_failure}, but it should have replied, with `info` if the node did not"
+            observations.recovery_obstacle = observations.recovery_obstacle or cause
+        await pool.close(self.system.close_timeout_s)
+        pool.save_logs(self.directory.path)
+        return pool.retraction
 
     async def _prepare_workers(self) -> list[Worker]:
         """Return a worker for each client thread, with its client already opened unless the test has no `writers`."""
@@ -546,7 +560,7 @@ class Session:
         """The workload's parameters for this run: concurrency, node count, rate, first key and writers."""
         # An existing cluster may hold the keys of earlier runs, so keys start at the current time.
         origin = self.environment.origin
-        first_key = origin.wall_ns // 1_000_000 if self.environment.is_formed and origin else 0
+        first_key = origin.wall_ns // 1_000_000 if self.environment.may_have_old_data and origin else 0
         first_key = max(first_key, self._first_key)
         return Pace(self.test.concurrency, len(self.test.nodes), self.test.rate, first_key, self.test.writers)
 
@@ -586,7 +600,9 @@ class Session:
         node, limit_s = self.test.nodes[thread % len(self.test.nodes)], self.test.operation_timeout_s
         carry_out = self._workload.carry_out if self.test.operations is None else self._execute_scripted
         return Worker(
-            lambda: self.environment.create_client(self.system.open_client, node, limit_s),
+            lambda: self.environment.create_client(
+                (self.system.client_processes or self.system).open_client, node, limit_s
+            ),
             carry_out,
             lambda: self.environment.address_changes,
         )

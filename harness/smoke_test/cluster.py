@@ -53,7 +53,7 @@ class Fixture:
         """One invocation of each operation type that the workload performed."""
         self._clients: dict[Node, Client] = {}
         origin = environment.origin
-        self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.is_formed and origin else 0)
+        self._key = _FIRST_KEY + (origin.wall_ns // 1_000_000 if environment.may_have_old_data and origin else 0)
         self.began_s = began_s
         """The wall-clock time at which the smoke test began, for comparison with file modification times."""
 

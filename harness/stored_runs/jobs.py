@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import shlex
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
@@ -29,6 +29,8 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     interval: float | None = None
     time_limit: float | None = None
     declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
+    if TYPE_CHECKING:  # one of the declared fields
+        client: str | None = None
 
     def to_options(self, names_faults: bool) -> dict[str, Any]:
         """Return the options that make `splitbrain run` run this cell.

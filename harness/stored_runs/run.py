@@ -22,7 +22,7 @@ from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.nemesis.impact import FaultRow
-from splitbrain.harness.options import RANDOM_TUNING, Settings, declare
+from splitbrain.harness.options import RANDOM_TUNING, Options, declare
 from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
 from splitbrain.harness.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
@@ -43,7 +43,7 @@ RecordFile = Annotated[
 MAX_HISTORY_BYTES = 1 << 30
 """The largest history that is read for reports and statistics. A million operations take about 200 MB."""
 
-_SETTING_FIELDS = {field.name: (field.type, field.default) for field in msgspec.structs.fields(Settings)}
+_SETTING_FIELDS = {field.name: (field.type, field.default) for field in msgspec.structs.fields(Options)}
 
 
 class _Isolation(msgspec.Struct, frozen=True):
@@ -83,6 +83,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     version: str = ""
     system_version: str = ""
     programs: Mapping[str, Program] = {}
+    images: Mapping[str, str] = {}
     lines: Mapping[RecordFile, Count] = {}
     command: Command = ""
     origin: Origin | None = None

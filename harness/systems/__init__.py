@@ -2,14 +2,57 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
+from zlib import crc32
 
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
 from splitbrain.harness.registry import OpenRegistry
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.base import System
 
-SYSTEMS: OpenRegistry[System] = OpenRegistry(
+
+def is_compose_file(name: str) -> bool:
+    return name.endswith((".yml", ".yaml"))
+
+
+def find_system_flag(name: str) -> str:
+    """Return the flag with which a user names this system."""
+    return "--compose" if is_compose_file(name) else "--system"
+
+
+def choose_system(system: str | None, compose: str | None) -> str | None:
+    """Return the system that these two options name. A Compose file is a system like an adapter's file."""
+    if compose is not None and system is not None:
+        raise UsageError("--compose, --system: give only one; an adapter names its Compose file as a `ComposeSystem`")
+    if compose is not None and not all(map(is_compose_file, compose.split(","))):
+        raise UsageError(f"--compose {short(compose)}: must be a file whose name ends with .yml or .yaml")
+    return compose or system
+
+
+class _Systems(OpenRegistry["System"]):
+    """Also finds the system that a Compose file describes. Like a Python file, that can run any code."""
+
+    def is_user_code(self, name: str) -> bool:
+        return is_compose_file(name) or super().is_user_code(name)
+
+    def find(self, name: str) -> type[System]:
+        if not is_compose_file(name):
+            return super().find(name)
+        from splitbrain.harness.compose.system import load_system
+
+        return load_system(name)
+
+    def version_of(self, name: str) -> str:
+        return f"{crc32(Path(name).read_bytes()):08x}" if is_compose_file(name) else super().version_of(name)
+
+    def equivalent_names(self, name: str) -> tuple[str, ...]:
+        return (name,) if is_compose_file(name) else super().equivalent_names(name)
+
+
+SYSTEMS: OpenRegistry[System] = _Systems(
     "system",
     "splitbrain.harness.systems.base:System",
     {

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import os
+import shlex
+import shutil
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
 
 
 class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction
@@ -86,3 +91,33 @@ class Client(Protocol):
 
     def close(self) -> None:
         """Close at once; safe to call twice."""
+
+
+class ClientCommand(msgspec.Struct, frozen=True):
+    """A client that is a program: on this machine, in `directory`, or else inside a `service` of a Compose project."""
+
+    words: tuple[str, ...]
+    directory: str | None = None
+    service: str | None = None
+
+    def __str__(self) -> str:
+        return f"`{short(shlex.join(self.words))}`" + (f" in {self.service}" if self.service else "")
+
+    def require_program(self) -> None:
+        """Raise `UsageError` if the program is to run on this machine, which does not have it."""
+        program = self.words[0]
+        path = os.path.abspath(os.path.join(self.directory or "", program))
+        if self.service is None and not shutil.which(path if "/" in program else program):
+            problem = f"{path} is not an executable file; build it first" if "/" in program else "it is not on PATH"
+            raise UsageError(f"the client {self} cannot be started: {problem}")
+
+
+def split_command(command: str | Sequence[object]) -> tuple[str, ...]:
+    """Return the words of a command. A string is split as a shell would, but not expanded. Raises `UsageError`."""
+    try:
+        words = tuple(shlex.split(command) if isinstance(command, str) else map(str, command))
+    except ValueError:
+        words = ()
+    if not words or not words[0] or not "".join(words).isprintable():
+        raise UsageError(f"{short(repr(command))}: must be a program with its arguments, on one line")
+    return words

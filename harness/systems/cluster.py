@@ -146,6 +146,7 @@ class Cluster(msgspec.Struct):
 
         `UsageError` and `EnvironmentFailure` propagate.
         """
+        await self.environment.continue_startup()  # `form` may need a service that waits for the nodes
         try:
             await self.environment.call_adapter(self.system.join, self.environment)
         except (UsageError, EnvironmentFailure):
@@ -157,7 +158,9 @@ class Cluster(msgspec.Struct):
     async def _check_health(self) -> str | None:
         """Query all nodes once, and return why the cluster is not healthy, or None if it is."""
         self.leadership = Leadership()  # while a cluster forms, every node may lead for a moment
-        return self.system.problem(self.environment.nodes, await self.statuses())
+        return await self.environment.continue_startup() or self.system.problem(
+            self.environment.nodes, await self.statuses()
+        )
 
     async def wait_healthy(self, limit_s: float) -> Problem | None:
         """Wait until the cluster is healthy and every node has caught up with the leader's log.

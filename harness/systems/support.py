@@ -1,10 +1,14 @@
-"""Which of the faults that need the system's help an adapter supports, going by the methods that it defines."""
+"""What an adapter supports, going by the methods and attributes that it defines."""
 
 from __future__ import annotations
+
+from inspect import getfile
+from pathlib import Path
 
 from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import accepts_arguments
+from splitbrain.harness.systems.client import ClientCommand, split_command
 
 MEMBER_METHODS = ADD, REMOVE = ("add_member", "remove_member")
 
@@ -41,6 +45,24 @@ def list_member_methods(system: type[System]) -> list[str]:
     """Return those of `MEMBER_METHODS` that the adapter defines. An older one may use the names for something else."""
     defined = [name for name in MEMBER_METHODS if getattr(system, name) is not getattr(System, name)]
     return [name for name in defined if callable(getattr(system, name)) and accepts_arguments(system, name, 2)]
+
+
+def declares(system: type[System], name: str, base: type[System] = System) -> bool:
+    """Return whether the adapter sets the attribute, instead of inheriting the default from `base`."""
+    return any(name in vars(cls) for cls in system.__mro__ if cls not in base.__mro__)
+
+
+def find_client_command(system: type[System], option: str | None = None) -> ClientCommand | None:
+    """Return the command of the clients: that of `--client`, or else the adapter's. None if they are Python objects."""
+    if option:
+        return ClientCommand(split_command(option))
+    owner = next(cls for cls in system.__mro__ if vars(cls).keys() & {"client", "open_client", "client_command"})
+    if vars(owner).keys() & {"client", "open_client"}:  # an older adapter may use the third name for something else
+        return None
+    command: object = owner.client_command  # type: ignore[attr-defined]  # see above
+    if isinstance(command, str | list | tuple):
+        return ClientCommand(split_command(command), str(Path(getfile(owner)).absolute().parent))
+    return command if isinstance(command, ClientCommand) else None
 
 
 def _get_class(system: System | type[System]) -> type[System]:

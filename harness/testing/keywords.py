@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -13,6 +14,7 @@ from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.scenario_file import load_scenario
+from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.test import Test
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
@@ -25,7 +27,8 @@ def define_case(
     schedule: Iterable[FaultWindow | Mapping[str, object]] | None = None,
     operations: Iterable[ScheduledOperation | Mapping[str, object]] | None = None,
     scenario: Sequence[str] | str | Path | None = None,
-    **overrides: object,
+    compose: str | Path | None = None,
+    **overrides: Any,  # noqa: ANN401 - validated here
 ) -> Test:
     """Return the test that `splitbrain run` would define with these options, but with `DEFAULTS` as defaults.
 
@@ -34,9 +37,10 @@ def define_case(
     every problem.
     """
     if unknown := [name for name in overrides if name not in OPTIONS]:
-        raise UsageError(
-            f"{', '.join(unknown)}: unknown option; choose from {', '.join(OPTIONS)}, schedule, scenario, operations"
-        )
+        known = [*OPTIONS, "compose", "schedule", "scenario", "operations"]
+        raise UsageError(f"{', '.join(unknown)}: unknown option; choose from {', '.join(known)}")
+    if (system := choose_system(overrides.get("system"), None if compose is None else str(compose))) is not None:
+        overrides["system"] = system
     if scenario is not None and schedule is not None:
         raise UsageError("scenario: it cannot be combined with `schedule`")
     if isinstance(scenario, str | Path):
@@ -47,6 +51,8 @@ def define_case(
         raise UsageError(f"scenario: {error}; give a list of steps, or the path of a file") from error
     try:
         options = msgspec.convert({**DEFAULTS, **overrides}, Options)
+        if "env" not in overrides and SYSTEMS.find(options.system).list_fixed_nodes():
+            options = msgspec.structs.replace(options, env="docker")
     except msgspec.ValidationError as error:
         raise UsageError(str(error).replace(" - at `$.", " for `")) from error
     windows = None if schedule is None else _parse_schedule(schedule)

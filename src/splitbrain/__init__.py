@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.result import Result as Result
     from splitbrain.checkers.result import Verdict as Verdict
     from splitbrain.checkers.violation import Violation as Violation
+    from splitbrain.harness.compose.system import ComposeSystem as ComposeSystem
     from splitbrain.harness.environments.location import NodeLocation as NodeLocation
     from splitbrain.harness.generator.context import Template as Template
     from splitbrain.harness.generator.explicit import ScheduledOperation as ScheduledOperation
@@ -69,6 +70,7 @@ _MODULES = {
     "checkers.models.model": ("Anomaly", "Projections"),
     "checkers.result": ("Result", "Verdict"),
     "checkers.violation": ("Violation",),
+    "harness.compose.system": ("ComposeSystem",),
     "harness.environments.location": ("NodeLocation",),
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),

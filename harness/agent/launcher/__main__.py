@@ -30,7 +30,15 @@ def main() -> None:
     parser.add_argument("directory", type=Path, help="where to create the launcher and the sockets")
     parser.add_argument("--clock", choices=("wall", "monotonic"), help="skew the wall clocks, or also the monotonic")
     parser.add_argument("--disk-socket", type=Path, help="report sync and syncfs to the disk layer at this socket")
-    parser.add_argument("--share-mount", type=Path, help="make this mount visible to each launched program")
+    parser.add_argument(
+        "--share-mount",
+        type=Path,
+        nargs=2,
+        action="append",
+        default=[],
+        metavar=("SOURCE", "TARGET"),
+        help="mount SOURCE at TARGET for each launched program",
+    )
     parser.add_argument("--any-user", action="store_true", help="let every user launch programs")
     options = Options(**vars(parser.parse_args()))
     threading.excepthook = _exit_with_traceback

@@ -12,6 +12,7 @@ import platform
 import socket
 import struct
 import threading
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -39,7 +40,7 @@ class Options:
     directory: Path
     clock: str | None
     disk_socket: Path | None
-    share_mount: Path | None
+    share_mount: Sequence[Sequence[Path]]
     any_user: bool
 
 
@@ -122,14 +123,15 @@ class Daemon:
         return listener
 
     def _share_mount(self, namespace: int | None) -> int:
-        """Make the mount visible to a launcher, if there is one to share. Return the error number, or 0."""
-        if (path := self._options.share_mount) is None:
+        """Make the mounts visible to a launcher, if there are any to share. Return the error number, or 0."""
+        if not (pairs := self._options.share_mount):
             return 0
         if namespace is None:
-            self._report(f"cannot mount {path} for a program that has no /proc")
+            self._report(f"cannot mount {pairs[0][0]} for a program that has no /proc")
             return errno.ENOENT
         try:
-            mounts.share_mount(path, namespace)
+            for source, target in pairs:
+                mounts.share_mount(source, namespace, target)
         except OSError as error:
             self._report(error.strerror or str(error))
             return error.errno or errno.EIO

@@ -239,6 +239,12 @@ static void join_daemon(const char *own_path, const char *program) {
     if (error) fail(program, "cannot mount the data directory: ", error, EXIT_CANNOT_RUN);
 }
 
+/* The daemon may have mounted the disk layer over the working directory, which still is the one that it covers. */
+static void reenter_directory(void) {
+    char path[PATH_MAX];
+    if (CALL(getcwd, path, sizeof path) > 0) CALL(chdir, path);
+}
+
 /* -- Running the program, as execvp does. These functions return only on failure, with the error number. -- */
 
 static long execute(char *path, char **arguments, char **variables) {
@@ -285,6 +291,7 @@ _Noreturn void launch(long *stack) {
     if (count < 2) fail("a program", "none was named: ", EINVAL, EXIT_NOT_FOUND);
     const char *program = arguments[1];
     join_daemon(arguments[0], program);
+    reenter_directory();
     long error = search_and_execute(arguments + 1, variables);
     fail(program, "", error, error == ENOENT ? EXIT_NOT_FOUND : EXIT_CANNOT_RUN);
 }

@@ -14,6 +14,7 @@ from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.plan.schema import Plan
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.systems import is_compose_file
 from splitbrain.harness.untrusted import BadRecord
 
 MAX_PLAN_BYTES = 1 << 20
@@ -30,7 +31,7 @@ def load_plan(path: Path | None, options: Table) -> Plan:
 
     The plan's name defaults to that of the file.
     """
-    table = apply_overrides(_read_toml(path) if path is not None else {}, options)
+    table = _default_to_docker(apply_overrides(_rename_compose(_read_toml(path)) if path is not None else {}, options))
     if path is not None:
         table = {"name": re.sub(r"[^a-z0-9_.-]", "-", path.stem.lower()).lstrip("-_.") or "campaign", **table}
     source = str(path) if path is not None else "the plan"
@@ -44,6 +45,20 @@ def load_plan(path: Path | None, options: Table) -> Plan:
         distinct = list(dict.fromkeys(messages))
         more = [f"and {len(distinct) - _MAX_REPORTED_ERRORS} more"] if len(distinct) > _MAX_REPORTED_ERRORS else []
         raise UsageError(f"{source}: {'; '.join([*distinct[:_MAX_REPORTED_ERRORS], *more])}") from None
+
+
+def _rename_compose(table: Table) -> Table:
+    """Return the table with the axis `compose` as `system`, for which it is another name."""
+    if not isinstance(axes := table.get("axes"), Mapping) or "compose" not in axes or "system" in axes:
+        return table
+    return {**table, "axes": {"system" if name == "compose" else name: values for name, values in axes.items()}}
+
+
+def _default_to_docker(table: dict[str, Any]) -> dict[str, Any]:
+    """Return the table with `docker` as the default environment if it has a Compose file, which no other can run."""
+    systems = axes.get("system") if isinstance(axes := table.get("axes"), Mapping) else None
+    has_compose = any(is_compose_file(str(name)) for name in (systems if isinstance(systems, list) else [systems]))
+    return {**table, "axes": {"env": "docker", **table["axes"]}} if has_compose else table
 
 
 def apply_overrides(table: Table, options: Table) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import re
-from typing import Annotated, Any, Literal, Self
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 from msgspec.structs import replace
 from pydantic import (
@@ -336,6 +336,8 @@ class Plan(_StrictModel):
     """The rate of simulated cells, while `axes.rate` is at its default."""
     time_limit_s: Duration = Options().time_limit
     declare(vars(), {key: _build_key_field(OPTIONS[name]) for name, key in PLAN_KEYS.items()})
+    if TYPE_CHECKING:  # one of the declared fields
+        client: str | None = None
     budget: Budget = Budget()
     limits: Limits = Limits()
     jobs: Annotated[int, Field(gt=0, le=10_000)] = 1

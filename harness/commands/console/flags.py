@@ -21,6 +21,10 @@ Parameters = Mapping[str, Parameter]
 
 T = TypeVar("T")
 
+ComposeFlag = Annotated[
+    str | None, Flag("--compose", metavar="FILE", help="The Compose file to test, in place of --system.")
+]
+
 
 def option_parameters() -> Parameters:
     """Return a parameter for every option, with its default."""

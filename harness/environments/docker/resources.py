@@ -17,13 +17,13 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields
 from ipaddress import IPv4Address, IPv4Network
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.agent.processes.procfs import read_process_state
 from splitbrain.harness.environments.real.runtime import boot_id
@@ -145,6 +145,10 @@ class ContainerSpec:
     capabilities: Collection[str] = ()
     """The Linux capabilities that it gets in addition to NET_ADMIN."""
     mounts_fuse: bool = False
+    aliases: Sequence[str] = ()
+    """Its other names in the network."""
+    options: Mapping[str, Any] = field(default_factory=dict)
+    """More keywords for the SDK."""
 
 
 def create_container(client: DockerClient, spec: ContainerSpec) -> None:
@@ -153,10 +157,11 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
 
     volume = Mount(target=VOLUME, source=None, labels=dict(spec.labels))
     disks = [Mount(path, source=None, type="tmpfs", tmpfs_size=size) for path, size in spec.disks.items()]
+    endpoint = client.api.create_endpoint_config(ipv4_address=spec.address, aliases=list(spec.aliases) or None)
+    options: dict[str, Any] = {"hostname": spec.hostname, **spec.options}
     client.containers.create(
         spec.image,
         name=spec.name,
-        hostname=spec.hostname,
         labels=dict(spec.labels),
         cap_drop=None if spec.may_change_users else ["ALL"],
         cap_add=["NET_ADMIN", *sorted(spec.capabilities)],
@@ -164,9 +169,10 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
         # Docker's AppArmor profile forbids all mounts.
         security_opt=["no-new-privileges", *(["apparmor=unconfined"] if spec.mounts_fuse else [])],
         network=spec.network,
-        networking_config={spec.network: client.api.create_endpoint_config(ipv4_address=spec.address)},
+        networking_config={spec.network: endpoint},
         ports={f"{port}/tcp": (address, 0) for port, address in spec.published.items()},
         mounts=[volume, *disks],
+        **options,
     ).start()
 
 

@@ -62,17 +62,21 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
 
     async def _create_resources(self, image: str, published_on: str | None) -> None:
         """Pull the system's images if necessary, then create the network and the agents' containers."""
-        names = filter(None, (self._system.image, self._system.upgrade_image))
-        self.image_ids = [await require_image(self._engine, self.say, name) for name in names]
+        self.images = await self._require_images()
         await super()._create_resources(image, published_on)
 
-    async def _install_layers(self) -> None:
+    async def _require_images(self) -> dict[str, str]:
+        names = filter(None, (self._system.image, self._system.upgrade_image))
+        return {name: await require_image(self._engine, self.say, name) for name in names}
+
+    async def _start_nodes(self) -> None:
         await gather_all(self._call_agent(node, "share") for node in self.nodes)
         await self._layers.install(is_for_image=True)
+        await gather_all(map(self._start_first_time, self.nodes))
 
     def _find_launcher(self, node: Node) -> str | None:
         """Return the path of the program that runs a command under the layers; None if the node has none."""
-        return f"{self._locations[node].directory}/{LAUNCHER}" if self._layers.has_launcher else None
+        return f"{self._locations[node].directory}/{LAUNCHER}" if self._layers.wanted else None
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         """Run the command in the node's container or, while the node is down, in a new one on the same volume."""
@@ -128,8 +132,16 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         self, node: Node, suffix: str, command: list[str], is_command: bool = False
     ) -> str:
         """Create a container of the node's current image, and return its name."""
+        spec = self._describe_container(node, suffix, command, is_command)
+        create = partial(containers.create_node_container, spec=spec)
+        await self._engine.call(f"create the container of {node}", create, ENGINE_DEADLINE_S, creates=True)
+        return spec.name
+
+    def _describe_container(
+        self, node: Node, suffix: str, command: list[str], is_command: bool
+    ) -> containers.NodeContainerSpec:
         location, locations = self._adapter_arguments(node)
-        spec = containers.NodeContainerSpec(
+        return containers.NodeContainerSpec(
             name=f"{self._agent_container(node)}-{suffix}",
             image=self._image(node),
             pod=self._agent_container(node),
@@ -140,9 +152,6 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             replaces_entry_point=is_command,
             launcher=self._find_launcher(node),
         )
-        create = partial(containers.create_node_container, spec=spec)
-        await self._engine.call(f"create the container of {node}", create, ENGINE_DEADLINE_S, creates=True)
-        return spec.name
 
     def _image(self, node: Node) -> str:
         return str((node in self._upgraded and self._system.upgrade_image) or self._system.image)

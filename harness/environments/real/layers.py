@@ -54,6 +54,7 @@ class NodeLayers:
         self._call_agent = call_agent
         self.spared = list_data_paths(logs)
         self._clock = MONOTONIC if clock == MONOTONIC else "wall"
+        self._has_tried = False
         self._installed: frozenset[str] = frozenset()
         self._set_up: set[Node] = set()
         self._disks: dict[Node, DiskSetting] = {}
@@ -68,29 +69,38 @@ class NodeLayers:
     def has_clock(self) -> bool:
         return CLOCK in self._installed
 
-    @property
-    def has_launcher(self) -> bool:
-        """Whether programs must be started through the launcher, which either layer needs."""
-        return bool(self._installed)
-
     def rule_out(self, layer: str, reason: str) -> None:
         """Do without the layer. If the user has named its fault, the reason becomes an error."""
         self.wanted -= {layer}
         self.obstacles.setdefault(layer, reason)
 
-    async def install(self, *, is_machine_shared: bool = False, is_for_image: bool = False) -> None:
-        """Install the wanted layers that work on all nodes. See `FaultLayers.install` for the arguments."""
+    async def rule_out_impossible(self) -> None:
+        """Keep only the wanted layers that work on all nodes."""
         nodes, layers = self._environment.nodes, sorted(self.wanted)
-        if not layers:
+        if self._has_tried or not layers:
             return
+        self._has_tried = True
         replies = await gather_all(self._call_agent(node, "layer_obstacles", layers=layers) for node in nodes)
         for node, obstacles in zip(nodes, msgspec.convert(replies, list[dict[str, str]]), strict=True):
             for layer, reason in obstacles.items():
                 self.rule_out(layer, f"{node}: {reason}")
+
+    async def install(
+        self,
+        *,
+        is_machine_shared: bool = False,
+        is_for_image: bool = False,
+        targets: Mapping[Node, Mapping[str, str]] | None = None,
+    ) -> None:
+        """Install the wanted layers that work on all nodes. See `FaultLayers.install` for the arguments."""
+        await self.rule_out_impossible()
         if self.wanted:
             layout = {"is_machine_shared": is_machine_shared, "is_for_image": is_for_image}
             arguments = {"has_disk": DISK in self.wanted, "clock": self._clock if CLOCK in self.wanted else None}
-            await gather_all(self._call_agent(node, "install_layers", **arguments, **layout) for node in nodes)
+            await gather_all(
+                self._call_agent(node, "install_layers", **arguments, **layout, targets=(targets or {}).get(node, {}))
+                for node in self._environment.nodes
+            )
             self._installed = self.wanted
 
     async def _call(self, node: Node, layer: str, verb: str, **arguments: object) -> object:

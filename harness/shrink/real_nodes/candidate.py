@@ -90,6 +90,8 @@ class Candidate(Struct, frozen=True):
     faults: tuple[PlannedFault, ...] = ()
     quiet_s: float = _NO_FAULT_S
     """The length of a round that has no faults."""
+    names: tuple[str, ...] = ()
+    """The names of the nodes, if the system determines them. Then the cluster cannot shrink."""
 
     def __str__(self) -> str:
         faults = "; ".join(self._describe(fault) for fault in self.faults)
@@ -111,9 +113,13 @@ class Candidate(Struct, frozen=True):
 
     # -- as a test
 
+    @property
+    def _node_names(self) -> tuple[str, ...]:
+        return self.names or node_names(self.nodes)
+
     def apply_to(self, test: Test) -> Test:
         """Return the test with this candidate's cluster, load and scenario."""
-        sized = replace(test, nodes=node_names(self.nodes), concurrency=self.clients, rate=self.rate, operations=None)
+        sized = replace(test, nodes=self._node_names, concurrency=self.clients, rate=self.rate, operations=None)
         return with_scenario(sized, self.to_scenario())
 
     def to_scenario(self) -> Scenario:
@@ -149,7 +155,7 @@ class Candidate(Struct, frozen=True):
             return (ALL_NODES,)
         if self.has_leader and len(ranks) > 1 and ranks == tuple(range(1, self.nodes)):
             return (FOLLOWERS,)
-        names = list_single_roles(self.nodes) if self.has_leader else node_names(self.nodes)
+        names = list_single_roles(self.nodes) if self.has_leader else self._node_names
         return tuple(names[rank] for rank in ranks)
 
     # -- edits
@@ -161,7 +167,7 @@ class Candidate(Struct, frozen=True):
         """
         if count == self.nodes:
             return self
-        if count == 1 and any(fault_type(fault.name).needs_peers for fault in self.faults):
+        if self.names or (count == 1 and any(fault_type(fault.name).needs_peers for fault in self.faults)):
             return None
         if count < SMALL_CLUSTER and any(fault.needs_minority for fault in self.faults):
             return None
@@ -217,7 +223,7 @@ class Episode(Candidate, frozen=True):
         steps = parse_scenario(scenario)
         faults = tuple(PlannedFault(spec.name, 0, 0) for spec in list_specs(steps))
         seconds = sum(step.seconds if isinstance(step, Wait) else _TAIL_S for step in steps)
-        return cls(load.nodes, load.clients, load.rate, load.has_leader, faults, seconds, scenario, tuning)
+        return cls(load.nodes, load.clients, load.rate, load.has_leader, faults, seconds, load.names, scenario, tuning)
 
     def __str__(self) -> str:
         points = [step.pattern for step in parse_scenario(self.steps) if isinstance(step, WaitForPoint)]

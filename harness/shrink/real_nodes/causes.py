@@ -48,7 +48,7 @@ class Recording(Struct, frozen=True):
         """Return a candidate with these of the run's faults, and with its cluster and its load."""
         test, order = self.test, self._order_nodes(windows)
         faults = tuple(self._plan(window, order) for window in windows)
-        return Candidate(len(test.nodes), test.concurrency, test.rate, self.has_leader, faults)
+        return Candidate(len(test.nodes), test.concurrency, test.rate, self.has_leader, faults, names=test.fixed_nodes)
 
     def to_whole_candidate(self, windows: Sequence[FaultWindow]) -> Candidate:
         """Return the same as `to_candidate`, but as long as the run if there are no faults."""
@@ -141,7 +141,7 @@ def list_episodes(test: Test, has_leader: bool, own_tuning: str | None) -> list[
 
     The last round is first tried with the user's `own_tuning`, since the failure may not need what was drawn.
     """
-    load = Candidate(len(test.nodes), test.concurrency, test.rate, has_leader)
+    load = Candidate(len(test.nodes), test.concurrency, test.rate, has_leader, names=test.fixed_nodes)
     rounds = [tuple(map(str, steps)) for steps in reversed(split_rounds(test.steps)[-_MAX_SINGLE_ROUNDS:])]
     drawn = [Episode.from_scenario(load, scenario, test.tuning) for scenario in (*rounds, test.scenario or ())]
     return list(dict.fromkeys([Episode.from_scenario(load, rounds[0], own_tuning), *drawn]))

@@ -20,7 +20,6 @@ from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.real_nodes.causes import Recording, Span
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.run import read_events, read_results
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
 
 _MAX_KEYS = 500
@@ -36,7 +35,7 @@ def read_recording(test: Test, schedule: Schedule, run: Path | None, target: Tar
     """
     if test.scenario:  # its last round is the one that failed
         schedule = schedule[len(schedule) - min(len(schedule), len(list_specs(test.steps))) :]
-    has_leader = SYSTEMS.find(test.system).has_leader
+    has_leader = test.has_leader
     results = read_results(run) if run else None
     events = read_events(run / HISTORY) if run and results else None
     if run is None or results is None or not events:

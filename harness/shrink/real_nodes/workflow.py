@@ -28,7 +28,6 @@ from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Size, Summary
 from splitbrain.harness.store import RunDirectory, Say, save
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
 
 
@@ -54,7 +53,7 @@ def shrink_to_scenario(
         clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
         if failure.artefact.scenario:
             own_tuning = failure.artefact.definition.as_requested.tuning
-            candidates = list_episodes(test, SYSTEMS.find(test.system).has_leader, own_tuning)
+            candidates = list_episodes(test, test.has_leader, own_tuning)
         else:
             candidates = list_candidates(read_recording(test, failure.artefact.schedule, failure.run, target))
         search = ScenarioSearch(candidates, clusters.attempt, began_s + wall_s - time.monotonic())

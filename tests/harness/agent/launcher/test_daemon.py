@@ -118,13 +118,13 @@ def test_a_mount_is_shared_with_the_namespace_of_the_launcher(tmp_path):
         f'mount -t tmpfs none {data} && touch {data}/file && exec "$@"',
         "-",
     )
-    with launcher_daemon(tmp_path, "--share-mount", data, prefix=mount_privately) as daemon:
+    with launcher_daemon(tmp_path, "--share-mount", data, data, prefix=mount_privately) as daemon:
         assert daemon.output("ls", data, preexec_fn=mounts.create_private_namespace) == "file\n"
         assert list(data.iterdir()) == []
 
 
 def test_a_mount_that_cannot_be_shared_fails_the_launch(tmp_path):
-    with launcher_daemon(tmp_path, "--share-mount", tmp_path / "missing") as daemon:
+    with launcher_daemon(tmp_path, "--share-mount", tmp_path / "missing", tmp_path / "missing") as daemon:
         result = daemon.run("true")
         assert result.returncode == 126
         assert result.stderr.startswith("splitbrain: cannot run true: cannot mount the data directory: ")

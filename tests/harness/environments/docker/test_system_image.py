@@ -68,7 +68,7 @@ def test_every_fault_from_outside_works_on_a_static_program(scratch_image: str, 
         await environment.start("n3")
 
     async def test() -> None:
-        assert environment.image_ids == [await image_id(DockerEngine(), StaticGossip.image)]
+        assert environment.images == {StaticGossip.image: await image_id(DockerEngine(), StaticGossip.image)}
         await hear(environment, {"n1": "n2 n3", "n2": "n1 n3", "n3": "n1 n2"})
         await partitions_outlive_the_node()
         await it_can_be_paused_and_killed_then()

@@ -1,0 +1,405 @@
+"""The `docker` environment for a Compose project. Compose creates the services' containers from a changed model.
+
+The network and the agents are those of any `docker` run, and everything has the run's labels. So teardown and
+`splitbrain heal` need neither Compose nor the file.
+"""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import posixpath
+import secrets
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.agent.layers import DISK
+from splitbrain.harness.agent.measurements import NO_ROLE
+from splitbrain.harness.compose import program
+from splitbrain.harness.compose.images import ensure_images
+from splitbrain.harness.compose.mounts import Storage
+from splitbrain.harness.compose.network import Network, move_to_network
+from splitbrain.harness.compose.program import Model
+from splitbrain.harness.compose.startup import (
+    Dependencies,
+    ServiceExited,
+    ServiceState,
+    describe_unhealthy,
+    inspect_service,
+)
+from splitbrain.harness.compose.system import ComposeSystem
+from splitbrain.harness.environments.base import Capability, Connections, Node
+from splitbrain.harness.environments.docker import containers, resources
+from splitbrain.harness.environments.docker.base_image import require_image
+from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, kill_commands
+from splitbrain.harness.environments.docker.system_image import PodEnvironment
+from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
+from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.store import HELPER_LOGS
+from splitbrain.harness.systems.client_process import Launch, build_variables
+from splitbrain.harness.systems.timeouts import describe_setting
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+_COPIES, _INITIAL_DATA = f"{resources.VOLUME}/.copies", f"{resources.VOLUME}/.initial"
+_COMPOSE_TIMEOUT_S = _COPY_TIMEOUT_S = 300.0
+_GRACE_S = 30.0
+"""How long Compose may continue after a signal. Otherwise the engine may create a container after the teardown."""
+_POLL_S = 0.1
+_HEALTH_INTERVAL = "1s"
+"""With the usual 30 s, a restarted node would seem to be down for much longer than it is."""
+
+
+class ComposeEnvironment(PodEnvironment):
+    """Nodes and helpers that are the services of a Compose project."""
+
+    _system: ComposeSystem
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the base classes
+        super().__init__(*arguments, **options)
+        assert self._system.project is not None
+        self._project = self._system.project
+        self._dependencies = Dependencies(self._project.services, self.nodes)
+        self._model: Model = {}
+        self._templates: dict[Node, Model] = {}
+        """The service of each node, without what differs between its containers."""
+        self._image_settings: dict[str, Model] = {}
+        self._data: Mapping[Node, Mapping[str, str]] = {}
+        self._has_copies = False
+        self._unstarted: dict[str, str] = {}
+        """The service of each node's container that Compose has yet to start, and to give its secrets."""
+        self._started: set[str] = set()
+        self._helpers: dict[str, str] = {}
+        """The container of each helper service."""
+        self._failed_helpers: set[str] = set()
+        pool = self._system.client_processes
+        self._client_service = pool.command.service if pool else None
+        if pool is not None and self._client_service is not None:
+            pool.plan_launch = partial(self._plan_client, self._client_service, pool.command.words)
+
+    # -- setup
+
+    async def _require_images(self) -> dict[str, str]:
+        images = await ensure_images(self._engine, self.say, self._project)
+        if (upgrade := self._system.upgrade_image) is not None:
+            images[upgrade] = await require_image(self._engine, self.say, upgrade)
+        for image in {*images.values()}:
+            self._image_settings[image] = await self._call_container("look at an image", image, _inspect_image)
+        return images
+
+    def _image(self, node: Node) -> str:
+        return self.images[(node in self._upgraded and self._system.upgrade_image) or node]
+
+    def _plan_network(self) -> Network:
+        addresses = {node: location.address for node, location in self._locations.items()}
+        agents = {node: self._agent_container(node) for node in self.nodes}
+        return move_to_network(self._project.model, self._run_name, self._used_subnet, addresses, agents)
+
+    def _describe_agent(self, node: Node, image: str, published_on: str | None) -> resources.ContainerSpec:
+        host, spec = self._plan_network().hosts[node], super()._describe_agent(node, image, published_on)
+        return dataclasses.replace(spec, aliases=host.aliases, options=host.options)
+
+    def _chain_prefix(self, node: Node) -> str:
+        return super()._chain_prefix(str(self.nodes.index(node)))  # the name of a service may be too long for iptables
+
+    async def _start_nodes(self) -> None:
+        """Create all containers, and start services until every node has started. `continue_startup` does the rest."""
+        await gather_all(self._call_agent(node, "share") for node in self.nodes)
+        network = self._plan_network()
+        self._model = network.model
+        storage = await self._prepare_storage()
+        for notice in (*network.notices, *storage.notices):
+            self.say(notice)
+        if (reason := self._find_data_obstacle()) is not None and DISK in self._layers.wanted:
+            self._layers.rule_out(DISK, reason)
+        await self._layers.rule_out_impossible()
+        await self._create_services()
+        deadline_ns = self.now_ns() + int(self._system.startup_timeout_s * 1e9)
+        while (wait := await self._start_due_services()) and not self._started.issuperset(self.nodes):
+            if self.now_ns() > deadline_ns:
+                hint = f"if it needs longer, raise {describe_setting('startup_timeout')}"
+                raise EnvironmentFailure(
+                    f"the nodes did not start within {self._system.startup_timeout_s:g} s: {wait}; {hint}"
+                )
+            await self.sleep(_POLL_S)
+
+    async def _prepare_storage(self) -> Storage:
+        """Replace the mounts of the model, and create the directories and copies that the new ones show."""
+        system, agents = self._system, {node: self._agent_container(node) for node in self.nodes}
+        volumes = {node: await self._call_container("find a volume", agents[node], _find_volume) for node in self.nodes}
+        declared = {
+            name: {
+                *map(posixpath.normpath, (*self._read_image(name, "Volumes"), *(system.data if name in agents else ())))
+            }
+            for name in self._model["services"]
+        }
+        directory, first = self._project.file.parent, self.nodes[0]
+        storage = Storage(
+            self._model,
+            {node: f"{volume}/{node}/data" for node, volume in volumes.items()},
+            f"{volumes[first]}/{posixpath.basename(_COPIES)}",
+            declared,
+            [Path(posixpath.normpath(directory / path)) for path in (".", *system.copied)],
+            resources.run_labels(self._run_name),
+        )
+        storage.replace_mounts()
+        self._data, self._has_copies = storage.data, bool(storage.copies)
+        assert self.stray_data is not None
+        for node, directories in storage.data.items():
+            paths = [f"{self._locations[node].data}/{name}" for name in (".", *directories.values())]
+            await self._run_beside(node, "mkdir", "-p", "-m", "777", *paths)
+            self.stray_data.ignore(directories)
+        if storage.copies:
+            work = partial(_copy_paths, agent=agents[first], paths=storage.copies)
+            await self._engine.call("copy the bind mounts", work, _COPY_TIMEOUT_S + ENGINE_DEADLINE_S, creates=True)
+        return storage
+
+    def _read_image(self, service: str, setting: str) -> Sequence[str]:
+        return list(self._image_settings[self.images[service]].get(setting) or ())
+
+    async def _create_services(self) -> None:
+        """Complete the model, and create a container for each service."""
+        services = self._model["services"]
+        for name, service in services.items():
+            for key in ("build", "profiles", "develop", "logging"):  # the harness reads the logs from the engine
+                service.pop(key, None)
+            service.update(image=self.images[name], pull_policy="never")
+            service["labels"] = service.get("labels", {}) | resources.run_labels(self._run_name)
+            if "healthcheck" in service or self._read_image(name, "Healthcheck"):
+                service["healthcheck"] = {**service.get("healthcheck", {}), "interval": _HEALTH_INTERVAL}
+                service["healthcheck"].pop("start_period", None)
+        for node in self.nodes:
+            self._templates[node] = services[node]
+            name = self._define_node(node, node, "program", self._read_commands(node)[NO_ROLE])
+            self._current[node], self._created[node] = {NO_ROLE: name}, [name]
+        await gather_all(map(self._write_files, self.nodes))
+        await self._call_compose("up", "--no-start")
+        found = await self._engine.call("list the services", partial(_list_services, run=self._run_name))
+        self._helpers = {name: container for name, container in found.items() if name not in self.nodes}
+
+    def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
+        """Add a service with that name to the model, for a new container of the node. Return the container's name."""
+        agent, service = self._agent_container(node), copy.deepcopy(self._templates[node])
+        service.get("deploy", {}).pop("restart_policy", None)  # only the nemesis restarts a node
+        service.update(container_name=f"{agent}-{suffix}", image=self._image(node), restart="no")
+        service["volumes_from"] = [*service.get("volumes_from", ()), f"container:{agent}"]
+        variables = self._system.described("variables", *self._adapter_arguments(node))
+        service["environment"] = {**service.get("environment", {}), **variables}
+        service["command"] = command or service.get("command")
+        if (launcher := self._find_launcher(node)) is not None:
+            if service.get("entrypoint") is None:  # the engine ignores the image's command if it gets an entry point
+                image = self._image_settings[self._image(node)]
+                service.update(entrypoint=image.get("Entrypoint"), command=service["command"] or image.get("Cmd"))
+            service.update(entrypoint=[launcher, *(service["entrypoint"] or ())], pid=f"container:{agent}")
+        self._model["services"][name] = service
+        self._unstarted[service["container_name"]] = name
+        return str(service["container_name"])
+
+    async def _create_node_container(
+        self, node: Node, suffix: str, command: list[str], is_command: bool = False
+    ) -> str:
+        if is_command:  # Compose cannot create a container whose input ends
+            return await super()._create_node_container(node, suffix, command, is_command)
+        name = self._define_node(node, f"{node}-{suffix}", suffix, command)
+        await self._call_compose("up", "--no-start", "--no-deps", f"{node}-{suffix}")
+        return name
+
+    def _describe_container(
+        self, node: Node, suffix: str, command: list[str], is_command: bool
+    ) -> containers.NodeContainerSpec:
+        spec, service = super()._describe_container(node, suffix, command, is_command), self._templates[node]
+        variables = {name: value for name, value in service.get("environment", {}).items() if value is not None}
+        return dataclasses.replace(
+            spec,
+            variables={**variables, **spec.variables},
+            directory=service.get("working_dir"),
+            user=service.get("user"),
+            mounts_from=self._current[node][NO_ROLE],
+        )
+
+    async def _call_compose(self, *arguments: str) -> None:
+        directory = self._project.file.parent
+        await program.call(self._run_name, self._model, directory, arguments, _COMPOSE_TIMEOUT_S, _GRACE_S)
+
+    async def _run_beside(self, node: Node, *command: str) -> None:
+        """Run a command in the container of the node's agent, outside the launcher."""
+        work = partial(_run_in_container, name=self._agent_container(node), command=command)
+        await self._engine.call(f"run {command[0]} for {node}", work, _COPY_TIMEOUT_S)
+
+    # -- starting services
+
+    async def _start_due_services(self) -> str | None:
+        """Start the services whose dependencies are met. Return what the others wait for; None if there are none."""
+        states, pending = await self._inspect_services(), self._project.services.keys() - self._started
+        try:
+            waits = {name: self._dependencies.find_wait(name, states) for name in sorted(pending)}
+        except ServiceExited as error:
+            raise EnvironmentFailure(f"{error}{await self._describe_last_line(error.service)}") from None
+        due = [name for name, wait in waits.items() if wait is None]
+        nodes, helpers = [name for name in due if name in self.nodes], [name for name in due if name not in self.nodes]
+        if nodes and self._started.isdisjoint(self.nodes):
+            await self._cover_data()
+        self._started.update(due)
+        await gather_all([*map(self._start_first_time, nodes), *([self._start_services(helpers)] if helpers else [])])
+        return next(filter(None, waits.values()), None)
+
+    async def _start_services(self, names: Sequence[str]) -> None:
+        await self._call_compose("up", "--detach", "--no-deps", "--no-recreate", *names)
+
+    async def _cover_data(self) -> None:
+        """Save what images and init containers have put into the nodes' volumes, and then start the layers."""
+        saves = (self._run_beside(node, "cp", "-aT", self._locations[node].data, _INITIAL_DATA) for node in self.nodes)
+        await gather_all(saves)
+        await self._layers.install(is_for_image=True, targets=self._data)
+
+    async def _start_first_time(self, node: Node) -> None:
+        await self._run_setup_commands(node)
+        await self._layers.prepare_first_start(node)
+        await self.start(node)
+
+    async def start(self, node: Node) -> None:
+        if (service := self._unstarted.pop(self._current[node][NO_ROLE], None)) is not None:
+            self._known_stopped.discard(self._current[node][NO_ROLE])
+            await self._start_services([service])
+        else:
+            await super().start(node)
+
+    async def continue_startup(self) -> str | None:
+        """Start the helpers that have waited for nodes, and wait for all health checks."""
+        wait, states = await self._start_due_services(), await self._inspect_services()
+        for name, state in states.items():
+            if name == self._client_service and state.exit_code is not None:
+                hint = "keep it running, as with `command: [sleep, infinity]`"
+                exit_ = f"exited with status {state.exit_code}{await self._describe_last_line(name)}"
+                raise UsageError(f"{self._project.file}: the client's service {name} {exit_}; {hint}")
+            if state.exit_code and name in self._helpers.keys() - self._failed_helpers:
+                self._failed_helpers.add(name)
+                self.say(
+                    f"the service {name} exited with status {state.exit_code}{await self._describe_last_line(name)}"
+                )
+        starting = (name for name, state in states.items() if state.is_healthy is False and state.exit_code is None)
+        return next((describe_unhealthy(name, states[name]) for name in starting), wait)
+
+    def _find_container(self, service: str) -> str:
+        return self._current[service][NO_ROLE] if service in self.nodes else self._helpers[service]
+
+    async def _inspect(self, service: str) -> ServiceState:
+        return await self._call_container(f"look at {service}", self._find_container(service), inspect_service)
+
+    async def _inspect_services(self) -> dict[str, ServiceState]:
+        """Return the states of the started services. A helper with no replicas has none."""
+        return await self.on_all(
+            [name for name in (*self.nodes, *self._helpers) if name in self._started], self._inspect
+        )
+
+    async def _describe_last_line(self, service: str) -> str:
+        read = partial(containers.last_log_lines, names=[self._find_container(service)], count=1)
+        lines = await self._engine.call(f"read the log of {service}", read, ENGINE_DEADLINE_S)
+        return "".join(f", and last printed: {short(line, 300)}" for line in lines)
+
+    # -- during the run
+
+    @property
+    def may_have_old_data(self) -> bool:
+        return self._has_copies
+
+    async def is_healthy(self, node: Node) -> bool | None:
+        return (await self._inspect(node)).is_healthy
+
+    async def clear(self, node: Node) -> int:
+        """Delete the node's data, and put back what its volumes held before its first start."""
+        count = await super().clear(node)
+        async with self._layers.maintenance(node):
+            await self._run_beside(node, "cp", "-aT", _INITIAL_DATA, self._locations[node].data)
+        return count
+
+    def _find_data_obstacle(self) -> str | None:
+        bare = [node for node, directories in self._data.items() if not directories]
+        hint = "mount one, or list the directory of its data as `data` in x-splitbrain"
+        return f"{bare[0]} has no volume that only it uses: {hint}" if bare else None
+
+    async def find_obstacles(self) -> Mapping[str, str]:
+        reason = self._find_data_obstacle()
+        return {**await super().find_obstacles(), **({Capability.DATA: reason} if reason else {})}
+
+    async def find_recovery_obstacle(self) -> str | None:
+        for name, state in (await self._inspect_services()).items():
+            if state.exit_code and name in self._helpers:
+                return f"the helper service {name} exited with status {state.exit_code}"
+        return await super().find_recovery_obstacle()
+
+    async def fetch(self, directory: Path) -> None:
+        await super().fetch(directory)
+        for name, container in self._helpers.items():
+            target = directory / HELPER_LOGS / f"{name}.log"
+            save = partial(containers.save_log, names=[container], target=target, since=1, kept_patterns=())
+            try:
+                target.parent.mkdir(exist_ok=True)
+                await self._engine.call(f"read the log of {name}", save, ENGINE_DEADLINE_S)
+            except (EnvironmentFailure, OSError) as error:
+                self.say(f"{name}: no log: {error}")
+
+    # -- a client in a service
+
+    def _plan_client(
+        self, service: str, command: Sequence[str], _: Connections, node: Node, timeout_s: float
+    ) -> Launch:
+        mark = f"{self._token}-{secrets.token_hex(8)}"
+        variables = {**build_variables(*self._adapter_arguments(node), timeout_s), MARK_VARIABLE: mark}
+        options = [word for pair in variables.items() for word in ("--env", "=".join(pair))]
+        words = [*program.find_program(), "--project-name", self._run_name, "exec", "-T", *options, service, *command]
+        return Launch(words, {}, on_kill=lambda: self.spawn(self._kill_client(service, mark)))
+
+    async def _kill_client(self, service: str, mark: str) -> None:
+        kill = partial(kill_commands, agent=self._agent_container(self.nodes[0]), mark=mark)
+        with suppress(EnvironmentFailure):  # the teardown removes its container
+            await self._call_container("kill a client", self._helpers[service], kill)
+
+
+def _inspect_image(client: DockerClient, image: str) -> Model:
+    return dict(client.images.get(image).attrs["Config"] or {})
+
+
+def _find_volume(client: DockerClient, agent: str) -> str:
+    """Return where the volume of an agent's container is on the engine's machine."""
+    mounts = client.api.inspect_container(agent)["Mounts"]
+    return str(next(mount["Source"] for mount in mounts if mount["Destination"] == resources.VOLUME))
+
+
+def _list_services(client: DockerClient, run: str) -> dict[str, str]:
+    """Return the id of one container of each service."""
+    found = client.api.containers(all=True, filters={"label": f"com.docker.compose.project={run}"})
+    return {container["Labels"]["com.docker.compose.service"]: container["Id"] for container in found}
+
+
+def _run_in_container(client: DockerClient, name: str, command: Sequence[str]) -> None:
+    status, output = client.containers.get(name).exec_run(list(command))
+    if status:
+        raise OSError(repr(output))
+
+
+def _copy_paths(client: DockerClient, agent: str, paths: Sequence[str]) -> None:
+    """Copy paths of the engine's machine into the agent's volume, as root and with their owners. Raises OSError."""
+    from docker.types import Mount
+
+    details = client.api.inspect_container(agent)
+    mounts = [Mount(f"/originals/{index}", path, type="bind", read_only=True) for index, path in enumerate(paths)]
+    client.containers.create(
+        details["Image"],
+        ["cp", "-aT", "/originals", _COPIES],
+        name=(name := f"{agent}-copy"),
+        labels=details["Config"]["Labels"],
+        network_mode="none",
+        mounts=mounts,
+        volumes_from=[agent],
+    )
+    status, _, errors = containers.run_to_completion(client, name, _COPY_TIMEOUT_S)
+    # The store may be among the paths, and another run may delete its files meanwhile.
+    if status is None or any("No such file" not in line for line in errors.splitlines()):
+        raise OSError(errors or f"not finished within {_COPY_TIMEOUT_S:g} s; mount large directories read-only")

@@ -1,0 +1,89 @@
+"""Decide when each service starts, as `depends_on` says.
+
+Compose could do that, but the harness has to act in between: the disk layer must cover a volume after an init
+container has filled it, and a node's health check may pass only once the adapter has formed the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from splitbrain.harness.compose.program import Model
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.escape import short
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+_STARTED, _HEALTHY, _COMPLETED = "service_started", "service_healthy", "service_completed_successfully"
+
+
+class ServiceState(NamedTuple):
+    """The state of a service's container. `is_healthy` is None without a health check."""
+
+    exit_code: int | None = None
+    is_healthy: bool | None = None
+    health_output: str = ""
+
+
+def inspect_service(client: DockerClient, container: str) -> ServiceState:
+    """Return the state of a container. It is healthy only if its latest check has passed."""
+    state = client.api.inspect_container(container)["State"]
+    exit_code = state["ExitCode"] if state["Status"] in ("exited", "dead") else None
+    if not (health := state.get("Health")):
+        return ServiceState(exit_code)
+    is_healthy = state["Running"] and health["Status"] == "healthy" and not health["FailingStreak"]
+    output = "".join(check["Output"] for check in (health["Log"] or [])[-1:])
+    return ServiceState(exit_code, is_healthy, " ".join(output.split()))
+
+
+def describe_unhealthy(name: str, state: ServiceState) -> str:
+    return f"the health check of {name} does not pass" + f" ({short(state.health_output)})" * bool(state.health_output)
+
+
+class ServiceExited(EnvironmentFailure):
+    """A service has exited, and so will never be what another one waits for."""
+
+    def __init__(self, service: str, exit_code: int, dependent: str) -> None:
+        super().__init__(f"{dependent} needs the service {service}, which exited with status {exit_code}")
+        self.service = service
+
+
+class Dependencies:
+    """What each service waits for. The nodes also wait for the init containers of all nodes, if those need no node."""
+
+    def __init__(self, services: Mapping[str, Model], nodes: Collection[str]) -> None:
+        self._nodes = nodes
+        self._needs: dict[str, Model] = {
+            name: {other: need for other, need in service.get("depends_on", {}).items() if other in services}
+            for name, service in services.items()
+        }
+        needs = [pair for node in nodes for pair in self._needs[node].items()]
+        jobs = {name: need for name, need in needs if need["condition"] == _COMPLETED and not self._needs_node(name)}
+        for node in nodes:
+            self._needs[node] |= jobs
+
+    def _needs_node(self, name: str) -> bool:
+        return name in self._nodes or any(map(self._needs_node, self._needs[name]))
+
+    def find_wait(self, name: str, states: Mapping[str, ServiceState]) -> str | None:
+        """Describe what keeps a service from starting, given the states of those that have; None if nothing does.
+
+        Raises `EnvironmentFailure` if waiting cannot help.
+        """
+        for other, need in self._needs[name].items():
+            state, condition = states.get(other), need["condition"]
+            if state is None:
+                return self.find_wait(other, states) or f"{other} has not started"
+            if condition == _STARTED or (state.is_healthy if condition == _HEALTHY else state.exit_code == 0):
+                continue
+            if state.exit_code is not None and need.get("required", True):
+                raise ServiceExited(other, state.exit_code, name)
+            if state.exit_code is None and condition == _COMPLETED:
+                return f"{other} has not finished"
+            if state.exit_code is None and state.is_healthy is None:
+                raise EnvironmentFailure(f"{name} waits for {other} to be healthy, but that has no health check")
+            if state.exit_code is None:
+                return describe_unhealthy(other, state)
+        return None

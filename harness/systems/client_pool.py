@@ -1,0 +1,169 @@
+"""The client processes of a run. Each serves one client at a time, and is kept while it follows the protocol."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from splitbrain.harness.agent.processes.exec_supervisor import BoundedOutput
+from splitbrain.harness.environments.base import Connections, Node
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.store import CLIENT_LOG
+from splitbrain.harness.systems.builtin import cas_objects
+from splitbrain.harness.systems.client import ClientCommand, Definite, Indefinite
+from splitbrain.harness.systems.client_process import ClientGone, ClientProcess, Launch, build_variables
+from splitbrain.harness.systems.timeouts import describe_setting
+
+_MIN_RESTART_S = 5.0
+_RESTART_FACTOR = 4
+"""A later process gets this many times as long to be ready as the first took. It may wait for a node that is down."""
+_KILL_WAIT_S = 5.0
+
+
+class ClientPool:
+    """Starts processes of the command as they are needed, until `close`."""
+
+    def __init__(self, command: ClientCommand, get_startup_timeout_s: Callable[[], float]) -> None:
+        self.command = command
+        self.plan_launch: Callable[[Connections, Node, float], Launch] = self._plan_local_launch
+        """An environment that runs the client in a service replaces this."""
+        self.retraction: str | None = None
+        """Describes a reply that the client has contradicted, so that the history may be wrong."""
+        self.last_failure: str | None = None
+        """How a process failed, if that is why the latest unsuccessful operation was so."""
+        self._get_startup_timeout_s = get_startup_timeout_s
+        self._first_start_s: float | None = None
+        self._processes: set[ClientProcess] = set()
+        self._idle: defaultdict[object, list[ClientProcess]] = defaultdict(list)
+        self._logs: defaultdict[Node, BoundedOutput] = defaultdict(BoundedOutput)
+
+    def open_client(self, environment: Connections, node: Node, timeout_s: float) -> PooledClient:
+        """See `System.open_client`."""
+        # A process knows the addresses and the timeout with which it was started.
+        idle = self._idle[node, timeout_s, *map(environment.location, environment.nodes)]
+        return PooledClient(self, idle, lambda: self.plan_launch(environment, node, timeout_s), node, timeout_s)
+
+    async def ask_status(self, environment: Connections, node: Node, timeout_s: float) -> object:
+        """Return the client's reply to `status`; None if there is none."""
+        client, last_failure = self.open_client(environment, node, timeout_s), self.last_failure
+        try:
+            await client.open(is_node_up=False)
+            return await client.call("status")
+        except (Definite, Indefinite):
+            return None
+        finally:
+            client.close()
+            self.last_failure = last_failure
+
+    def _plan_local_launch(self, environment: Connections, node: Node, timeout_s: float) -> Launch:
+        nodes = [environment.location(name) for name in environment.nodes]
+        variables = build_variables(environment.location(node), nodes, timeout_s)
+        return Launch(self.command.words, variables, self.command.directory)
+
+    async def start_process(self, launch: Launch, node: Node, is_node_up: bool) -> ClientProcess:
+        """Return a new process that is ready. Raises `Definite`, or `UsageError` if none has ever been ready."""
+        process = ClientProcess(launch, self._logs[node].append, self._note_retraction)
+        self._processes = {other for other in self._processes if other.problem is None or not other.exited.done()}
+        self._processes.add(process)
+        limit_s, began_s = self._get_startup_timeout_s(), time.monotonic()
+        if self._first_start_s is not None:
+            limit_s = max(_MIN_RESTART_S, _RESTART_FACTOR * self._first_start_s)
+        try:
+            await process.start(limit_s)
+        except ClientGone as error:
+            printed = f"; it last printed: {process.last_line}" if process.last_line else ""
+            is_late = time.monotonic() - began_s >= limit_s
+            # A client that connects before it reports ready may exit because the node is still starting.
+            if self._first_start_s is None and (is_node_up or is_late):
+                hint = 'it must first print and flush a line such as {"type": "ready", "operations": ["read", "write"]}'
+                hint += f"; if it needs longer, raise {describe_setting('startup_timeout')}" if is_late else ""
+                raise UsageError(f"the client {self.command} {error}{printed}; {hint}") from None
+            self.last_failure = str(error)
+            raise Definite(f"the client {error}{printed}") from None
+        self._first_start_s = self._first_start_s or time.monotonic() - began_s
+        return process
+
+    def _note_retraction(self, sentence: str) -> None:
+        self.retraction = self.retraction or f"{sentence}, so the history may be wrong; see {CLIENT_LOG}"
+
+    async def close(self, timeout_s: float) -> None:
+        """End the input of all processes, and kill those that have not exited after the timeout."""
+        exits = [process.exited for process in self._processes]
+        try:
+            for process in self._processes:
+                process.close_input()
+            await _wait_for_all(exits, timeout_s)
+        finally:
+            for process in self._processes:
+                process.kill("was closed")
+        await _wait_for_all(exits, _KILL_WAIT_S)
+
+    def save_logs(self, directory: Path) -> None:
+        """Write what the clients of each node have printed to `directory/<node>/`."""
+        for node, output in self._logs.items():
+            with suppress(OSError):  # no verdict depends on it
+                (directory / node).mkdir(exist_ok=True)
+                (directory / node / CLIENT_LOG).write_text(output.text(), encoding="utf-8")
+
+
+async def _wait_for_all(futures: Sequence[asyncio.Future[None]], timeout_s: float) -> None:
+    if futures:
+        await asyncio.wait(futures, timeout=timeout_s)
+
+
+class PooledClient:
+    """Implements `systems.client.Client` with a process, which it takes from `idle` if possible and returns there."""
+
+    def __init__(
+        self, pool: ClientPool, idle: list[ClientProcess], plan: Callable[[], Launch], node: Node, timeout_s: float
+    ) -> None:
+        self._pool, self._idle, self._plan, self._node, self._timeout_s = pool, idle, plan, node, timeout_s
+        self._process: ClientProcess | None = None
+        self._lock = asyncio.Lock()  # a custom workload may overlap the calls of one client
+
+    @property
+    def is_open(self) -> bool:
+        return self._process is not None and self._process.problem is None
+
+    async def open(self, is_node_up: bool = True) -> None:
+        while not self.is_open and self._idle:
+            self._process = self._idle.pop()
+        if not self.is_open:
+            self._process = await self._pool.start_process(self._plan(), self._node, is_node_up)
+
+    async def call(self, operation: str, *arguments: object) -> object:
+        async with self._lock:
+            if not self.is_open:
+                await self.open()
+            return await self._call(operation, *arguments)
+
+    async def _call(self, operation: str, *arguments: object) -> object:
+        """Send a request, or emulate a missing operation with `read` and `cas`, as for a Python client."""
+        process, pool = self._process, self._pool
+        if process is None or not process.is_idle:
+            raise Definite("the client is gone")
+        if operation not in process.operations:
+            if operation in cas_objects.TRANSITIONS and process.operations >= {"read", "cas"}:
+                return await cas_objects.execute_with_cas(self._call, operation, *arguments)
+            offered = short(", ".join(sorted(process.operations)) or "nothing")
+            raise UsageError(f"the client {pool.command} offers {offered}, but the test needs `{operation}`")
+        try:
+            return await process.call(operation, arguments, self._timeout_s)
+        except ClientGone as error:
+            pool.last_failure = str(error)
+            raise ClientGone(str(error) if str(error) == "timed out" else f"the client {error}") from None
+        except (Definite, Indefinite):
+            pool.last_failure = None
+            raise
+
+    def close(self) -> None:
+        process, self._process = self._process, None
+        if process is not None and process.is_idle:
+            self._idle.append(process)
+        elif process is not None:
+            process.kill("was abandoned")
