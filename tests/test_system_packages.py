@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 SCRIPT = ROOT / "scripts" / "system-packages"
 ALLOW_SERVICES = "printf '#!/bin/sh\\nexit 0\\n' >/usr/sbin/policy-rc.d && chmod 755 /usr/sbin/policy-rc.d"
-NO_SERVERS = "chromium debootstrap ip iptables gcc aarch64-linux-gnu-gcc"
+NO_SERVERS = "chromium debootstrap ip iptables gcc aarch64-linux-gnu-gcc go javac cargo"
 HAVE_THE_REST = f"for name in {NO_SERVERS}; do ln -s /bin/true /usr/local/bin/$name; done"
 """A browser and the compilers take minutes to install."""
 HAVE_ZOOKEEPER = "mkdir -p /usr/share/java && touch /usr/share/java/zookeeper.jar"

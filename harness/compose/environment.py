@@ -6,6 +6,7 @@ The network and the agents are those of any `docker` run, and everything has the
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import dataclasses
 import posixpath
@@ -13,6 +14,7 @@ import secrets
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +24,7 @@ from splitbrain.harness.compose import program
 from splitbrain.harness.compose.images import ensure_images
 from splitbrain.harness.compose.mounts import Storage
 from splitbrain.harness.compose.network import Network, move_to_network
+from splitbrain.harness.compose.ports import list_connections, list_published_ports
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.startup import (
     Dependencies,
@@ -41,6 +44,7 @@ from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import HELPER_LOGS
+from splitbrain.harness.systems.client_pool import ClientPool
 from splitbrain.harness.systems.client_process import Launch, build_variables
 from splitbrain.harness.systems.timeouts import describe_setting
 
@@ -128,6 +132,8 @@ class ComposeEnvironment(PodEnvironment):
                     f"the nodes did not start within {self._system.startup_timeout_s:g} s: {wait}; {hint}"
                 )
             await self.sleep(_POLL_S)
+        if self._system.client_processes is not None and self._client_service is None:
+            self.spawn(self._watch_published_ports(self._system.client_processes))
 
     async def _prepare_storage(self) -> Storage:
         """Replace the mounts of the model, and create the directories and copies that the new ones show."""
@@ -345,7 +351,19 @@ class ComposeEnvironment(PodEnvironment):
             except (EnvironmentFailure, OSError) as error:
                 self.say(f"{name}: no log: {error}")
 
-    # -- a client in a service
+    # -- clients
+
+    async def _watch_published_ports(self, pool: ClientPool) -> None:
+        """Raise `UsageError` if a client is seen to use a published port. Looks less and less often."""
+        ports, delay_s = list_published_ports(self._project), _POLL_S
+        while ports:
+            pids = pool.list_pids()
+            for address, port in await asyncio.to_thread(list_connections, pids, ports) if pids else ():
+                if IPv4Address(address) not in self._used_subnet:
+                    problem = f"connects to the published port {port}, which belongs to your own running project"
+                    raise UsageError(f"the client {pool.command} {problem}; use SPLITBRAIN_ADDRESS and SPLITBRAIN_PORT")
+            delay_s *= 1.1 if pids else 1
+            await self.sleep(delay_s)
 
     def _plan_client(
         self, service: str, command: Sequence[str], _: Connections, node: Node, timeout_s: float

@@ -88,6 +88,9 @@ class ClientPool:
         self._first_start_s = self._first_start_s or time.monotonic() - began_s
         return process
 
+    def list_pids(self) -> list[int]:
+        return [process.pid for process in self._processes if process.pid is not None]
+
     def _note_retraction(self, sentence: str) -> None:
         self.retraction = self.retraction or f"{sentence}, so the history may be wrong; see {CLIENT_LOG}"
 

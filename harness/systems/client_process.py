@@ -99,6 +99,11 @@ class ClientProcess(asyncio.SubprocessProtocol):
         """Whether the process can take a request."""
         return self.problem is None and self._awaited is None
 
+    @property
+    def pid(self) -> int | None:
+        """The id of the process, while it can be used."""
+        return self._transport.get_pid() if self._transport is not None and self.problem is None else None
+
     async def start(self, timeout_s: float) -> None:
         """Start the process, and wait until it is ready. Raises `ClientGone`."""
         command, options = tether(self._launch.command)

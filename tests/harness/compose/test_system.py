@@ -1,0 +1,205 @@
+"""A Compose file as a system: its section, what is refused, and how commands and plans name it. No engine is needed."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+
+import pytest
+
+from splitbrain.harness.campaign.plan.load import load_plan
+from splitbrain.harness.compose import program
+from splitbrain.harness.definition import define
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.options import Options
+from splitbrain.harness.replay.trust import with_code
+from splitbrain.harness.report.regression import render_live_test
+from splitbrain.harness.run.environment import require_possible
+from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
+from splitbrain.harness.systems import SYSTEMS, choose_system
+from splitbrain.harness.systems.client import ClientCommand
+from splitbrain.harness.systems.support import find_client_command
+from splitbrain.harness.testing.keywords import define_case
+from support.compose import require_compose, require_program, run, write_project
+
+SERVICES = {name: {"image": "kv", "ports": ["7000"]} for name in ("kv1", "kv2", "kv3")}
+SECTION = {"nodes": [*SERVICES], "port": 7000, "client": ["true"]}
+
+
+@pytest.fixture(autouse=True)
+def compose():
+    require_compose()
+
+
+@pytest.fixture(scope="module")
+def file(tmp_path_factory):
+    require_compose()
+    return str(write_project(tmp_path_factory.mktemp("project"), SERVICES, SECTION))
+
+
+def load(directory, services=None, **section):
+    return SYSTEMS.find(str(write_project(directory, SERVICES | (services or {}), SECTION | section)))
+
+
+def test_the_section_sets_the_attributes_of_an_adapter(tmp_path):
+    section = {"port": "${KV_PORT:-7001}", "client": "./client --name 'a b'", "operation_timeout_s": 3}
+    system = load(tmp_path, **section, fatal_log_patterns=["oops$$"], isolation="serializable", election="won")
+    assert (system.list_fixed_nodes(), system.port, system.operation_timeout_s) == ((*SERVICES,), 7001, 3)
+    assert (system.fatal_log_patterns, system.election, system.isolation_with({})) == (
+        ["oops$"],
+        b"won",
+        "serializable",
+    )
+    assert find_client_command(system) == ClientCommand(("./client", "--name", "a b"), str(tmp_path))
+
+
+def test_an_adapter_overrides_the_section(tmp_path):
+    write_project(tmp_path, SERVICES, SECTION)
+    body = "compose, port = 'compose.yml', 1\n    def client(self, node, nodes): ..."
+    (tmp_path / "kv.py").write_text(f"import splitbrain\nclass Kv(splitbrain.ComposeSystem):\n    {body}\n")
+    system = SYSTEMS.find(str(tmp_path / "kv.py"))
+    assert (system.list_fixed_nodes(), system.port, find_client_command(system)) == ((*SERVICES,), 1, None)
+
+
+def test_of_inactive_profiles_only_the_named_services_run(tmp_path):
+    services = {name: {"image": "kv", "profiles": [name]} for name in ("tools", "debug")}
+    system = load(tmp_path, services, client={"service": "tools", "command": "client"})
+    assert system.project.services.keys() == {*SERVICES, "tools"}
+
+
+@pytest.mark.parametrize(
+    ("section", "named"),
+    [
+        ({"nodes": ["kv1", "kv9"]}, "kv9"),
+        ({"nodes": ["kv1", "kv1"]}, "nodes"),
+        ({"nodes": "kv1"}, "nodes"),
+        ({"port": 0}, "port"),
+        ({"prot": 1}, "port"),
+        ({"client": []}, "client"),
+        ({"client": {"service": "tools", "command": ["c"]}}, "tools"),
+        ({"client": {"service": "kv1", "command": ["c"]}}, "kv1"),
+        ({"workloads": ["registers"]}, "registers"),
+        ({"data": ["relative"]}, "data"),
+        ({"startup_timeout_s": -1}, "startup_timeout_s"),
+    ],
+)
+def test_a_mistake_in_the_section_is_named_in_one_line(tmp_path, section, named):
+    with pytest.raises(UsageError, match=rf"\A.*{named}.*\Z"):
+        load(tmp_path, **section)
+
+
+@pytest.mark.parametrize("text", [None, "services: [", "services: {kv: {image: kv}}", "x-splitbrain: 3"])
+def test_a_file_that_describes_no_test_is_bad_input(tmp_path, text):
+    if text is not None:
+        (tmp_path / "compose.yml").write_text(text)
+    with pytest.raises(UsageError, match=r"\A.*compose.yml.*\Z"):
+        SYSTEMS.find(str(tmp_path / "compose.yml"))
+
+
+@pytest.mark.parametrize(
+    ("service", "settings"),
+    [
+        ("kv1", {"network_mode": "host"}),
+        ("kv1", {"network_mode": "none"}),
+        ("kv1", {"deploy": {"replicas": 3}}),
+        ("helper", {"network_mode": "host"}),
+        ("helper", {"network_mode": "container:theirs"}),
+        ("helper", {"pid": "host"}),
+        ("helper", {"volumes_from": ["container:theirs"]}),
+        ("helper", {"volumes": ["./engine.sock:/run/docker.sock:ro"]}),
+    ],
+)
+def test_what_would_reach_outside_the_run_is_refused(tmp_path, monkeypatch, service, settings):
+    monkeypatch.chdir(tmp_path)
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind("engine.sock")
+    with pytest.raises(UsageError, match=f"service {service}"):
+        load(tmp_path, {service: {"image": "kv", **settings}})
+
+
+@pytest.mark.parametrize(("versions", "chosen"), [(["1.29.2", "v2.26.1"], 1), (["dev"], 0), (["1.29.2"], None)])
+def test_a_standalone_compose_is_used_from_version_2(tmp_path, monkeypatch, versions, chosen):
+    paths = [tmp_path / str(index) / "docker-compose" for index in range(len(versions))]
+    for path, version in zip(paths, versions, strict=True):
+        path.parent.mkdir()
+        path.write_text(f"#!/bin/sh\necho {version}\n")
+        path.chmod(0o755)
+    monkeypatch.setenv("PATH", os.pathsep.join(str(path.parent) for path in paths))
+    if chosen is None:
+        with pytest.raises(UsageError, match=r"1\.29\.2"):
+            program.find_program.__wrapped__()
+    else:
+        assert program.find_program.__wrapped__() == (str(paths[chosen]),)
+
+
+def test_the_file_determines_the_nodes_and_the_environment(file):
+    assert define(Options(system=file), 1).nodes == (*SERVICES,)
+    assert (define_case(seed=1, compose=file).environment, define_case(seed=1, system=file).system) == ("docker", file)
+    with pytest.raises(UsageError, match="--nodes"):
+        define(Options(system=file, nodes=5), 1, given=["nodes"])
+    with pytest.raises(UsageError, match="Docker"):
+        require_possible(define(Options(system=file, env="local"), 1))
+
+
+def test_a_record_cannot_supply_the_file(file):
+    test = define(Options(system=file, env="docker"), 1)
+    assert f"--compose {file}" in test.command()
+    with pytest.raises(UsageError, match="--compose"):
+        with_code(test)
+
+
+def test_an_exported_test_finds_the_file_and_the_client(file, tmp_path, monkeypatch):
+    monkeypatch.chdir(os.path.dirname(file))
+    os.symlink("/bin/true", "client")
+    text = render_live_test(define(Options(system="compose.yml", env="docker", client="./client a"), 1), None, tmp_path)
+    relative = os.path.relpath(".", tmp_path)
+    assert f'system="{relative}/compose.yml"' in text
+    assert f'client="./{relative}/client a"' in text
+
+
+def test_shrinking_keeps_the_nodes(file):
+    test = define(Options(system=file, env="docker"), 1)
+    candidate = Candidate(3, 6, 100, False, (PlannedFault("kill", 0, 1, (1,)),), names=test.fixed_nodes)
+    assert {simpler.nodes for simpler in candidate.list_simpler()} == {3}
+    assert (candidate.apply_to(test).nodes, "start kill on kv2" in candidate.to_scenario()) == (test.nodes, True)
+
+
+@pytest.mark.parametrize("axis", ["compose", "system"])
+def test_a_plan_with_a_compose_file_runs_in_docker(tmp_path, axis):
+    (tmp_path / "plan.toml").write_text(f'client = "./c"\nseeds.count = 1\naxes.{axis} = "a.yml"\n')
+    plan = load_plan(tmp_path / "plan.toml", {})
+    assert (plan.axes.system, plan.axes.env, plan.client) == (["a.yml"], ["docker"], "./c")
+
+
+@pytest.mark.parametrize(("system", "compose"), [("kv.py", "a.yml"), (None, "raft")])
+def test_the_flag_takes_only_a_compose_file_and_no_other_system(system, compose):
+    with pytest.raises(UsageError):
+        choose_system(system, compose)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("marker", "compiler"),
+    [("go.mod", "go"), ("Cargo.toml", "cargo"), ("pom.xml", "javac")],
+    ids=["go", "rust", "java"],
+)
+def test_init_writes_a_client_that_speaks_the_protocol(tmp_path, marker, compiler):
+    require_program(compiler)
+    (tmp_path / marker).write_text("module kv\ngo 1.19\n" if compiler == "go" else "")
+    file = tmp_path / "compose.yml"
+    file.write_text(
+        "services:\n  web: {image: web}\n" + "".join(f"  {n}: {json.dumps(s)}\n" for n, s in SERVICES.items())
+    )
+    before = file.read_text()
+    done = json.loads(run(tmp_path, "init", "--compose", "compose.yml", "--json").stdout)
+    assert file.read_text() == before
+    subprocess.run(done["next"].partition("&&")[0], shell=True, cwd=tmp_path, check=True, timeout=600)
+    file.write_text(before + done["section"])
+    test = define(Options(system=str(file)), 1)
+    assert (test.nodes, test.workload, SYSTEMS.find(test.system).port) == ((*SERVICES,), "cas-register", 7000)
+    variables = {**os.environ, "SPLITBRAIN_ADDRESS": "a", "SPLITBRAIN_PORT": "1", "SPLITBRAIN_TIMEOUT_MS": "1000"}
+    request = b'{"id":1,"f":"cas","args":[7,null,1]}\n'
+    output = subprocess.check_output(test.client_command.words, input=request, cwd=tmp_path, env=variables, timeout=60)
+    assert json.loads(output.splitlines()[1]).items() >= {"id": 1, "type": "fail"}.items()
