@@ -36,6 +36,8 @@ nav:
   - Home: index.md
   - Tutorial: tutorial.md
   - How-to guides:
+      - Test a Compose project: compose.md
+      - Write a client in any language: clients.md
       - Test your own system: systems.md
       - Start from a template or an example: examples.md
       - Simulate your Python server: simulator.md

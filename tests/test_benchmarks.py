@@ -22,6 +22,7 @@ BENCHMARKS = ROOT / "benchmarks"
         "campaign.py --runs 2 --engine hollow",
         "checker.py objects/set --repeat 1 --json",
         "checker_limits.py --operations 200 kv",
+        "client_process.py --seconds 0.5 --repeat 1",
         "load_generator.py --seconds 0.5 --repeat 1",
         "mutants.py --mutant R4 --seeds 3",
         "raft.py --rounds 1 --seconds 0.2 --clients 1",

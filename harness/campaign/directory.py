@@ -35,6 +35,7 @@ from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import MAX_RUNS, NONE, Plan
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import shell, short
+from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.stored_runs import legacy
@@ -302,6 +303,8 @@ def _compare_with_plan(definition: Definition) -> str | None:
     for axis, placeholder in (("env", "auto"), ("workload", NONE)):
         if placeholder in getattr(plan.axes, axis):
             cells, expected = _blank_axis(cells, axis), _blank_axis(expected, axis)
+    if plan.axes.nodes == [OPTIONS["nodes"].default] and any(map(SYSTEMS.is_user_code, plan.axes.system)):
+        cells, expected = _blank_axis(cells, "nodes"), _blank_axis(expected, "nodes")  # a Compose file has its own
     if duplicates or cells != expected:
         return "its cells do not match its plan"
     seeds = definition.seeds

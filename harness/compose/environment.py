@@ -16,11 +16,11 @@ from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from splitbrain.harness.agent.layers import DISK
 from splitbrain.harness.agent.measurements import NO_ROLE
-from splitbrain.harness.compose import program
+from splitbrain.harness.compose import calls, program
 from splitbrain.harness.compose.images import ensure_images
 from splitbrain.harness.compose.mounts import Storage
 from splitbrain.harness.compose.network import Network, move_to_network
@@ -31,7 +31,7 @@ from splitbrain.harness.compose.startup import (
     ServiceExited,
     ServiceState,
     describe_unhealthy,
-    inspect_service,
+    is_restarted,
 )
 from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.environments.base import Capability, Connections, Node
@@ -48,14 +48,12 @@ from splitbrain.harness.systems.client_pool import ClientPool
 from splitbrain.harness.systems.client_process import Launch, build_variables
 from splitbrain.harness.systems.timeouts import describe_setting
 
-if TYPE_CHECKING:
-    from docker import DockerClient
-
-_COPIES, _INITIAL_DATA = f"{resources.VOLUME}/.copies", f"{resources.VOLUME}/.initial"
-_COMPOSE_TIMEOUT_S = _COPY_TIMEOUT_S = 300.0
+_INITIAL_DATA = f"{resources.VOLUME}/.initial"
+_COMPOSE_TIMEOUT_S = 300.0
 _GRACE_S = 30.0
 """How long Compose may continue after a signal. Otherwise the engine may create a container after the teardown."""
 _POLL_S = 0.1
+_MAX_RESTARTS, _FIRST_RESTART_NS = 6, 500_000_000
 _HEALTH_INTERVAL = "1s"
 """With the usual 30 s, a restarted node would seem to be down for much longer than it is."""
 
@@ -76,6 +74,8 @@ class ComposeEnvironment(PodEnvironment):
         self._image_settings: dict[str, Model] = {}
         self._data: Mapping[Node, Mapping[str, str]] = {}
         self._has_copies = False
+        self._restarts: dict[Node, tuple[int, int]] = {}
+        """How often in a row each node has been restarted after an exit, and when it may be again."""
         self._unstarted: dict[str, str] = {}
         """The service of each node's container that Compose has yet to start, and to give its secrets."""
         self._started: set[str] = set()
@@ -94,7 +94,7 @@ class ComposeEnvironment(PodEnvironment):
         if (upgrade := self._system.upgrade_image) is not None:
             images[upgrade] = await require_image(self._engine, self.say, upgrade)
         for image in {*images.values()}:
-            self._image_settings[image] = await self._call_container("look at an image", image, _inspect_image)
+            self._image_settings[image] = await self._call_container("look at an image", image, calls.inspect_image)
         return images
 
     def _image(self, node: Node) -> str:
@@ -138,7 +138,9 @@ class ComposeEnvironment(PodEnvironment):
     async def _prepare_storage(self) -> Storage:
         """Replace the mounts of the model, and create the directories and copies that the new ones show."""
         system, agents = self._system, {node: self._agent_container(node) for node in self.nodes}
-        volumes = {node: await self._call_container("find a volume", agents[node], _find_volume) for node in self.nodes}
+        volumes = {
+            node: await self._call_container("find a volume", agents[node], calls.find_volume) for node in self.nodes
+        }
         declared = {
             name: {
                 *map(posixpath.normpath, (*self._read_image(name, "Volumes"), *(system.data if name in agents else ())))
@@ -149,7 +151,7 @@ class ComposeEnvironment(PodEnvironment):
         storage = Storage(
             self._model,
             {node: f"{volume}/{node}/data" for node, volume in volumes.items()},
-            f"{volumes[first]}/{posixpath.basename(_COPIES)}",
+            f"{volumes[first]}/{calls.COPIES}",
             declared,
             [Path(posixpath.normpath(directory / path)) for path in (".", *system.copied)],
             resources.run_labels(self._run_name),
@@ -160,10 +162,12 @@ class ComposeEnvironment(PodEnvironment):
         for node, directories in storage.data.items():
             paths = [f"{self._locations[node].data}/{name}" for name in (".", *directories.values())]
             await self._run_beside(node, "mkdir", "-p", "-m", "777", *paths)
-            self.stray_data.ignore(directories)
+            self.stray_data.add_volumes(directories)
         if storage.copies:
-            work = partial(_copy_paths, agent=agents[first], paths=storage.copies)
-            await self._engine.call("copy the bind mounts", work, _COPY_TIMEOUT_S + ENGINE_DEADLINE_S, creates=True)
+            work = partial(calls.copy_paths, agent=agents[first], paths=storage.copies)
+            await self._engine.call(
+                "copy the bind mounts", work, calls.COPY_TIMEOUT_S + ENGINE_DEADLINE_S, creates=True
+            )
         return storage
 
     def _read_image(self, service: str, setting: str) -> Sequence[str]:
@@ -176,7 +180,8 @@ class ComposeEnvironment(PodEnvironment):
             for key in ("build", "profiles", "develop", "logging"):  # the harness reads the logs from the engine
                 service.pop(key, None)
             service.update(image=self.images[name], pull_policy="never")
-            service["labels"] = service.get("labels", {}) | resources.run_labels(self._run_name)
+            # With the team's labels, a proxy of the team's own project might route requests to this run.
+            service["labels"] = resources.run_labels(self._run_name)
             if "healthcheck" in service or self._read_image(name, "Healthcheck"):
                 service["healthcheck"] = {**service.get("healthcheck", {}), "interval": _HEALTH_INTERVAL}
                 service["healthcheck"].pop("start_period", None)
@@ -186,13 +191,13 @@ class ComposeEnvironment(PodEnvironment):
             self._current[node], self._created[node] = {NO_ROLE: name}, [name]
         await gather_all(map(self._write_files, self.nodes))
         await self._call_compose("up", "--no-start")
-        found = await self._engine.call("list the services", partial(_list_services, run=self._run_name))
+        found = await self._engine.call("list the services", partial(calls.list_services, run=self._run_name))
         self._helpers = {name: container for name, container in found.items() if name not in self.nodes}
 
     def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
         """Add a service with that name to the model, for a new container of the node. Return the container's name."""
         agent, service = self._agent_container(node), copy.deepcopy(self._templates[node])
-        service.get("deploy", {}).pop("restart_policy", None)  # only the nemesis restarts a node
+        service.get("deploy", {}).pop("restart_policy", None)  # see `restart_exited`
         service.update(container_name=f"{agent}-{suffix}", image=self._image(node), restart="no")
         service["volumes_from"] = [*service.get("volumes_from", ()), f"container:{agent}"]
         variables = self._system.described("variables", *self._adapter_arguments(node))
@@ -235,8 +240,8 @@ class ComposeEnvironment(PodEnvironment):
 
     async def _run_beside(self, node: Node, *command: str) -> None:
         """Run a command in the container of the node's agent, outside the launcher."""
-        work = partial(_run_in_container, name=self._agent_container(node), command=command)
-        await self._engine.call(f"run {command[0]} for {node}", work, _COPY_TIMEOUT_S)
+        work = partial(calls.run_in_container, name=self._agent_container(node), command=command)
+        await self._engine.call(f"run {command[0]} for {node}", work, calls.COPY_TIMEOUT_S)
 
     # -- starting services
 
@@ -246,7 +251,9 @@ class ComposeEnvironment(PodEnvironment):
         try:
             waits = {name: self._dependencies.find_wait(name, states) for name in sorted(pending)}
         except ServiceExited as error:
-            raise EnvironmentFailure(f"{error}{await self._describe_last_line(error.service)}") from None
+            if error.service in self.nodes and await self.restart_exited(is_startup=True):
+                return str(error)
+            raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
         due = [name for name, wait in waits.items() if wait is None]
         nodes, helpers = [name for name in due if name in self.nodes], [name for name in due if name not in self.nodes]
         if nodes and self._started.isdisjoint(self.nodes):
@@ -270,11 +277,30 @@ class ComposeEnvironment(PodEnvironment):
         await self.start(node)
 
     async def start(self, node: Node) -> None:
+        self._restarts.pop(node, None)
         if (service := self._unstarted.pop(self._current[node][NO_ROLE], None)) is not None:
             self._known_stopped.discard(self._current[node][NO_ROLE])
             await self._start_services([service])
         else:
             await super().start(node)
+
+    async def restart_exited(self, is_startup: bool = False) -> bool:
+        """Apply the nodes' restart policies. The engine would do that at any time, also in the middle of a fault."""
+        is_restarting = False
+        for node in [node for node in self.nodes if node in self._started]:
+            state = await self._inspect(node)
+            count, due_ns = self._restarts.get(node, (0, 0))
+            is_held_down = self._find_container(node) in self._known_stopped or node in self.damaged.nodes
+            if is_held_down or count == _MAX_RESTARTS or not is_restarted(self._templates[node], state):
+                continue
+            is_restarting = True
+            if self.now_ns() >= due_ns:
+                self.say(f"restarting {node}, which {await self._describe_exit(node)}")
+                await self.start(node)
+                self._restarts[node] = count + 1, self.now_ns() + (_FIRST_RESTART_NS << count)
+                if is_startup and self.first_start_watch is None:  # many nodes exit until their peers are up
+                    self._exits.pop(node, None)
+        return is_restarting
 
     async def continue_startup(self) -> str | None:
         """Start the helpers that have waited for nodes, and wait for all health checks."""
@@ -282,13 +308,10 @@ class ComposeEnvironment(PodEnvironment):
         for name, state in states.items():
             if name == self._client_service and state.exit_code is not None:
                 hint = "keep it running, as with `command: [sleep, infinity]`"
-                exit_ = f"exited with status {state.exit_code}{await self._describe_last_line(name)}"
-                raise UsageError(f"{self._project.file}: the client's service {name} {exit_}; {hint}")
+                raise UsageError(f"the client's service {name} {await self._describe_exit(name)}; {hint}")
             if state.exit_code and name in self._helpers.keys() - self._failed_helpers:
                 self._failed_helpers.add(name)
-                self.say(
-                    f"the service {name} exited with status {state.exit_code}{await self._describe_last_line(name)}"
-                )
+                self.say(f"the service {name} {await self._describe_exit(name)}")
         starting = (name for name, state in states.items() if state.is_healthy is False and state.exit_code is None)
         return next((describe_unhealthy(name, states[name]) for name in starting), wait)
 
@@ -296,18 +319,18 @@ class ComposeEnvironment(PodEnvironment):
         return self._current[service][NO_ROLE] if service in self.nodes else self._helpers[service]
 
     async def _inspect(self, service: str) -> ServiceState:
-        return await self._call_container(f"look at {service}", self._find_container(service), inspect_service)
+        return await self._call_container(f"look at {service}", self._find_container(service), calls.inspect_service)
 
     async def _inspect_services(self) -> dict[str, ServiceState]:
         """Return the states of the started services. A helper with no replicas has none."""
-        return await self.on_all(
-            [name for name in (*self.nodes, *self._helpers) if name in self._started], self._inspect
-        )
+        started = [name for name in (*self.nodes, *self._helpers) if name in self._started]
+        return await self.on_all(started, self._inspect)
 
-    async def _describe_last_line(self, service: str) -> str:
+    async def _describe_exit(self, service: str) -> str:
         read = partial(containers.last_log_lines, names=[self._find_container(service)], count=1)
         lines = await self._engine.call(f"read the log of {service}", read, ENGINE_DEADLINE_S)
-        return "".join(f", and last printed: {short(line, 300)}" for line in lines)
+        printed = "".join(f", and last printed: {short(line, 300)}" for line in lines)
+        return f"exited with status {(await self._inspect(service)).exit_code}{printed}"
 
     # -- during the run
 
@@ -337,7 +360,7 @@ class ComposeEnvironment(PodEnvironment):
     async def find_recovery_obstacle(self) -> str | None:
         for name, state in (await self._inspect_services()).items():
             if state.exit_code and name in self._helpers:
-                return f"the helper service {name} exited with status {state.exit_code}"
+                return f"the helper service {name} {await self._describe_exit(name)}"
         return await super().find_recovery_obstacle()
 
     async def fetch(self, directory: Path) -> None:
@@ -378,46 +401,3 @@ class ComposeEnvironment(PodEnvironment):
         kill = partial(kill_commands, agent=self._agent_container(self.nodes[0]), mark=mark)
         with suppress(EnvironmentFailure):  # the teardown removes its container
             await self._call_container("kill a client", self._helpers[service], kill)
-
-
-def _inspect_image(client: DockerClient, image: str) -> Model:
-    return dict(client.images.get(image).attrs["Config"] or {})
-
-
-def _find_volume(client: DockerClient, agent: str) -> str:
-    """Return where the volume of an agent's container is on the engine's machine."""
-    mounts = client.api.inspect_container(agent)["Mounts"]
-    return str(next(mount["Source"] for mount in mounts if mount["Destination"] == resources.VOLUME))
-
-
-def _list_services(client: DockerClient, run: str) -> dict[str, str]:
-    """Return the id of one container of each service."""
-    found = client.api.containers(all=True, filters={"label": f"com.docker.compose.project={run}"})
-    return {container["Labels"]["com.docker.compose.service"]: container["Id"] for container in found}
-
-
-def _run_in_container(client: DockerClient, name: str, command: Sequence[str]) -> None:
-    status, output = client.containers.get(name).exec_run(list(command))
-    if status:
-        raise OSError(repr(output))
-
-
-def _copy_paths(client: DockerClient, agent: str, paths: Sequence[str]) -> None:
-    """Copy paths of the engine's machine into the agent's volume, as root and with their owners. Raises OSError."""
-    from docker.types import Mount
-
-    details = client.api.inspect_container(agent)
-    mounts = [Mount(f"/originals/{index}", path, type="bind", read_only=True) for index, path in enumerate(paths)]
-    client.containers.create(
-        details["Image"],
-        ["cp", "-aT", "/originals", _COPIES],
-        name=(name := f"{agent}-copy"),
-        labels=details["Config"]["Labels"],
-        network_mode="none",
-        mounts=mounts,
-        volumes_from=[agent],
-    )
-    status, _, errors = containers.run_to_completion(client, name, _COPY_TIMEOUT_S)
-    # The store may be among the paths, and another run may delete its files meanwhile.
-    if status is None or any("No such file" not in line for line in errors.splitlines()):
-        raise OSError(errors or f"not finished within {_COPY_TIMEOUT_S:g} s; mount large directories read-only")

@@ -7,14 +7,11 @@ container has filled it, and a node's health check may pass only once the adapte
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
-
-if TYPE_CHECKING:
-    from docker import DockerClient
 
 _STARTED, _HEALTHY, _COMPLETED = "service_started", "service_healthy", "service_completed_successfully"
 
@@ -27,26 +24,26 @@ class ServiceState(NamedTuple):
     health_output: str = ""
 
 
-def inspect_service(client: DockerClient, container: str) -> ServiceState:
-    """Return the state of a container. It is healthy only if its latest check has passed."""
-    state = client.api.inspect_container(container)["State"]
-    exit_code = state["ExitCode"] if state["Status"] in ("exited", "dead") else None
-    if not (health := state.get("Health")):
-        return ServiceState(exit_code)
-    is_healthy = state["Running"] and health["Status"] == "healthy" and not health["FailingStreak"]
-    output = "".join(check["Output"] for check in (health["Log"] or [])[-1:])
-    return ServiceState(exit_code, is_healthy, " ".join(output.split()))
-
-
 def describe_unhealthy(name: str, state: ServiceState) -> str:
     return f"the health check of {name} does not pass" + f" ({short(state.health_output)})" * bool(state.health_output)
+
+
+def is_restarted(service: Model, state: ServiceState) -> bool:
+    """Return whether the service has exited in a way after which its restart policy starts it again."""
+    deployed = service.get("deploy", {}).get("restart_policy")
+    policy = str(deployed.get("condition", "any") if deployed else service.get("restart", "no"))
+    return (
+        state.exit_code is not None
+        and policy not in ("no", "none")
+        and not (policy.startswith("on-failure") and state.exit_code == 0)
+    )
 
 
 class ServiceExited(EnvironmentFailure):
     """A service has exited, and so will never be what another one waits for."""
 
-    def __init__(self, service: str, exit_code: int, dependent: str) -> None:
-        super().__init__(f"{dependent} needs the service {service}, which exited with status {exit_code}")
+    def __init__(self, service: str, dependent: str) -> None:
+        super().__init__(f"{dependent} needs the service {service}")
         self.service = service
 
 
@@ -79,7 +76,7 @@ class Dependencies:
             if condition == _STARTED or (state.is_healthy if condition == _HEALTHY else state.exit_code == 0):
                 continue
             if state.exit_code is not None and need.get("required", True):
-                raise ServiceExited(other, state.exit_code, name)
+                raise ServiceExited(other, name)
             if state.exit_code is None and condition == _COMPLETED:
                 return f"{other} has not finished"
             if state.exit_code is None and state.is_healthy is None:

@@ -535,6 +535,10 @@ class Machines(Runtime):
         """After `setup`, start what had to wait for the nodes. Return what is not ready yet; None if all is."""
         return None
 
+    async def restart_exited(self, is_startup: bool = False) -> bool:
+        """Restart the nodes that have exited, if their deployment does that. Return whether any is being restarted."""
+        return False
+
     @property
     def may_have_old_data(self) -> bool:
         """Whether the nodes may begin with keys that an earlier run has written."""

@@ -18,13 +18,14 @@ class StrayFiles(NamedTuple):
 
     node: str
     paths: Sequence[str]
+    home: str = "node.data"
 
     def __str__(self) -> str:
         directories = sorted({posixpath.dirname(path) for path in self.paths})[:_MAX_DIRECTORIES]
         return (
             f"{self.node} keeps data in {short(', '.join(directories), _MAX_PATH_LENGTH)}, which no power failure "
             f"reaches: after a restart it read back {short(posixpath.basename(self.paths[0]))}; move that under "
-            "node.data, or list it in `logs` if it is only a log"
+            f"{self.home}, or list it in `logs` if it is only a log"
         )
 
 
@@ -40,10 +41,12 @@ class StrayDataSearch:
     ) -> None:
         self._call, self._list_paths, self._logs, self._private = call, list_paths, logs, private
         self._watched: set[str] = set()
+        self.home = "node.data"
+        """Where data belongs, as the user knows it."""
 
-    def ignore(self, directories: Iterable[str]) -> None:
+    def add_volumes(self, directories: Iterable[str]) -> None:
         """Leave out these directories, at which nodes see `node.data`."""
-        self._logs = [*self._logs, *directories]
+        self._logs, self.home = [*self._logs, *directories], "a volume that only one node uses"
 
     async def mark(self, node: str) -> None:
         """Begin a period in which the running node serves updates."""
@@ -60,5 +63,5 @@ class StrayDataSearch:
         """Return the files of the first node that has read some of them back."""
         for node in sorted(self._watched):
             if paths := msgspec.convert(await self._call(node, "find", {}), list[str]):
-                return StrayFiles(node, paths)
+                return StrayFiles(node, paths, self.home)
         return None

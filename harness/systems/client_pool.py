@@ -109,9 +109,10 @@ class ClientPool:
     def save_logs(self, directory: Path) -> None:
         """Write what the clients of each node have printed to `directory/<node>/`."""
         for node, output in self._logs.items():
-            with suppress(OSError):  # no verdict depends on it
-                (directory / node).mkdir(exist_ok=True)
-                (directory / node / CLIENT_LOG).write_text(output.text(), encoding="utf-8")
+            if text := output.text():
+                with suppress(OSError):  # no verdict depends on it
+                    (directory / node).mkdir(exist_ok=True)
+                    (directory / node / CLIENT_LOG).write_text(text, encoding="utf-8")
 
 
 async def _wait_for_all(futures: Sequence[asyncio.Future[None]], timeout_s: float) -> None:

@@ -90,6 +90,7 @@ class ClientProcess(asyncio.SubprocessProtocol):
         self._launch, self._log, self._on_retraction = launch, log, on_retraction
         self._transport: asyncio.SubprocessTransport | None = None
         self._awaited: asyncio.Future[Any] | None = None
+        self._is_closing = False
         self._last_id = 0
         self._last_reply: _Reply | None = None
         self._incomplete = bytearray()
@@ -148,6 +149,7 @@ class ClientProcess(asyncio.SubprocessProtocol):
 
     def close_input(self) -> None:
         """Ask the process to exit."""
+        self._is_closing = True
         if self._transport is not None:
             self._stdin.close()
 
@@ -156,7 +158,9 @@ class ClientProcess(asyncio.SubprocessProtocol):
         if self.problem is not None:
             return
         self.problem = problem
-        self._log(bytes(self._incomplete) + f"splitbrain: the client {problem}\n".encode())
+        self._log(
+            bytes(self._incomplete) + (b"" if self._is_closing else f"splitbrain: the client {problem}\n".encode())
+        )
         if self._awaited is not None and not self._awaited.done():
             self._awaited.set_result(None)
         if self._transport is None:

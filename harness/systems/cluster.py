@@ -120,13 +120,15 @@ class Cluster(msgspec.Struct):
     async def form(self, limit_s: float, diagnose: Callable[[str], Awaitable[str | None]] | None = None) -> str | None:
         """Join the started nodes into a cluster, and wait until it is healthy. Return the problem, or None on success.
 
-        Gives up at once if a node has exited: no fault has been injected yet, so the node would exit again. `diagnose`
+        Gives up at once if a node has exited for good: no fault has been injected yet, so it would again. `diagnose`
         is called with each problem on the way. It may raise an exception, or return a more exact description.
         """
         began_ns = self.environment.now_ns()
         for attempt in (self._check_health,) if self.environment.is_formed else (self._join, self._check_health):
             while (problem := await attempt()) is not None:
-                if exits := await self._describe_exits():
+                if (exits := await self._describe_exits()) and not await self.environment.restart_exited(
+                    is_startup=True
+                ):
                     return f"the cluster did not form: {'; '.join([*exits, *await self._find_daemon_hints()])}"
                 diagnosis = await diagnose(problem) if diagnose is not None else None
                 if self.environment.now_ns() - began_ns >= limit_s * 1e9:
@@ -194,7 +196,8 @@ class Cluster(msgspec.Struct):
                     deadline_ns = 0
             if self.environment.now_ns() >= next_look_ns:
                 next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
-                if await self._has_lost_node([node for node in nodes if node not in (*statuses, *damaged.nodes)]):
+                is_lost = await self._has_lost_node([node for node in nodes if node not in (*statuses, *damaged.nodes)])
+                if not await self.environment.restart_exited() and is_lost:
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
                 return Problem.combine(

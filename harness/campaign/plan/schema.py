@@ -188,8 +188,15 @@ OPTIONAL_AXES = frozenset(name for name, (_, default) in _AXIS_FIELDS.items() if
 _Axes: Any = create_model("_Axes", __base__=_StrictModel, **_AXIS_FIELDS)
 
 
+def _add_compose_axis(schema: dict[str, Any]) -> None:
+    schema["properties"]["compose"] = {"anyOf": schema["properties"]["system"]["anyOf"], "title": "Compose"}
+
+
 class Axes(_Axes):  # type: ignore[misc]  # its fields are generated from `OPTIONS`
     """The axes in the table of options. Every combination of their values is a cell."""
+
+    # `load_plan` renames `compose` to `system`.
+    model_config = ConfigDict(json_schema_extra=_add_compose_axis)
 
     @model_validator(mode="after")
     def _reject_unknown_faults(self) -> Self:

@@ -243,7 +243,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
                 commands = read_upgraded_commands(self._system, *self._adapter_arguments(node))
             except UsageError as error:
                 return str(error)
-            for program, *_ in commands.values():
+            for program, *_ in filter(None, commands.values()):
                 if await self._lacks_program(node, program):
                     return f"`upgrade_command` needs {short(program)}, which is not installed on {node}"
         return None

@@ -26,7 +26,7 @@ from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 
-_NOTHING_WRITTEN = "no node wrote anything under node.data"
+_NOTHING_WRITTEN = "no node wrote anything under"
 _ERROR_LINES = 3
 """How many of a node's last lines may give the error with which it exited."""
 
@@ -226,7 +226,7 @@ class NodeLayers:
         """See `Machines.describe_stray_data`."""
         if not self.has_disk or (files := await self._search.find()) is None:
             return None
-        return str(files) if await self._has_written() else f"{_NOTHING_WRITTEN}; {files}"
+        return str(files) if await self._has_written() else f"{_NOTHING_WRITTEN} {files.home}; {files}"
 
     async def _has_written(self) -> bool:
         counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in self._environment.nodes)
@@ -245,7 +245,7 @@ class NodeLayers:
             if side_effect := await self._find_side_effect(nodes):
                 return side_effect
             if is_final and self._disks and not await self._has_written() and not await self._search.find():
-                return f"{_NOTHING_WRITTEN}: keep the system's data there, or leave out disk faults"
+                return f"{_NOTHING_WRITTEN} {self._search.home}: keep the system's data there, or leave out disk faults"
         except EnvironmentFailure as failure:
             return f"the fault layers could not be checked: {failure}"
         return None

@@ -93,7 +93,7 @@ def test_a_campaign_leaves_the_running_project_of_the_team_alone(tmp_path):
         assert (team.list_files(), team.describe_engine()) == (files, engine)
     finally:
         team.remove()
-    runs = [path.parent for path in team.directory.glob("store/campaigns/*/[0-9]*/[0-9]*/results.json")]
+    runs = [path.parent for path in team.directory.glob("store/campaign-*/[0-9]*/results.json")]
     assert len(runs) == 2, done.stdout + done.stderr
     assert done.stderr.count("building the image of kv1\n") == 1
     for directory in runs:
@@ -101,7 +101,7 @@ def test_a_campaign_leaves_the_running_project_of_the_team_alone(tmp_path):
         checks = json.loads((directory / "results.json").read_text())["checks"]
         assert [checks[name]["verdict"] for name in ("recovery", "exits", "stats")] == ["valid"] * 3, checks
         assert "-1" not in {str(json.loads(line).get("value")) for line in (directory / "history.jsonl").open()}
-        assert (directory / "helper-logs/reporter.log").read_text() == "reportspa$word price=\n"
+        assert (directory / "helper-logs/reporter.log").read_text() == "reportspa$word price=$5\n"
         assert "building the image" not in (directory / "output.txt").read_text()
 
 
@@ -133,7 +133,7 @@ class Kv(splitbrain.ComposeSystem):
     def add_member(self, node, nodes): ...
     def remove_member(self, node, nodes): ...
 """
-STEPS = ["probe", "shutdown", "pause", "cpu", "damage:truncate", "wipe", "membership:replace", "upgrade"]
+STEPS = ["probe", "shutdown", "pause", "slow", "damage:truncate", "wipe", "membership:replace", "upgrade"]
 
 
 @pytest.mark.parametrize("layer", [[], ["disk:lose"]])
@@ -149,7 +149,7 @@ def test_an_adapter_has_the_faults_of_an_image_and_its_own(example, layer):
     (example / "steps.toml").write_text(f"steps = {steps}\n")
     results = run_for_results(example, "--system", "kv.py", "--scenario", "steps.toml", "--time-limit", 1)
     faults = {fault["fault"]: fault for fault in results["faults"]}
-    assert [name for name, fault in faults.items() if fault["proved"]] == [item.split(":")[0] for item in items], (
+    assert [name for name, fault in faults.items() if fault["evidence"]] == [item.split(":")[0] for item in items], (
         results
     )
     assert faults["probe"]["evidence"]["returned"] == {"kv2": ["kv1:7000,kv2:7000,kv3:7000", "False", "journal", "in"]}
@@ -212,8 +212,19 @@ def test_a_mistake_gets_one_line_that_names_it(tmp_path, node, helper, client, c
     ]
 
 
+@pytest.mark.parametrize(("policy", "verdict"), [("on-failure", "valid"), ("no", "unknown")])
+def test_a_node_that_exits_is_restarted_as_its_policy_says(tmp_path, policy, verdict):
+    every_other_start = "if [ -e /tried ]; then rm /tried; exec sleep 1d; fi; touch /tried; exit 1"
+    node = {"image": find_shell_image(), "command": ["sh", "-c", every_other_start], "restart": policy, **HEALTHY}
+    client = [sys.executable, str(ROOT / "tests/support/line_client.py"), str(tmp_path)]
+    write_project(tmp_path, {"kv": node}, {"nodes": ["kv"], "port": 1, "client": client})
+    options = ("--nemesis", "kill", "--interval", 1, "--time-limit", 2)
+    results = run_for_results(tmp_path, "--compose", "compose.yml", *options)
+    assert results["checks"]["recovery"]["verdict"] == verdict, results
+
+
 def test_a_client_in_a_service_that_hangs_is_killed(tmp_path):
-    client = {"service": "tools", "command": ["python3", "/client.py", "/tmp", "hang"]}
+    client = {"service": "tools", "command": ["python3", "/client.py", "/dev/shm", "hang"]}
     tools = {"image": find_shell_image(), **SLEEPER, "volumes": [f"{ROOT}/tests/support/line_client.py:/client.py:ro"]}
     services = {"kv": {"image": tools["image"], **SLEEPER, **HEALTHY}, "tools": tools}
     write_project(tmp_path, services, {"nodes": ["kv"], "port": 1, "client": client})
@@ -222,7 +233,7 @@ def test_a_client_in_a_service_that_hangs_is_killed(tmp_path):
     )
     assert results["checks"]["linearizable"]["verdict"] == "valid"
     assert {row["error"].partition(": ")[2] for row in results["errors"]} == {"timed out"}
-    assert pids_of("/client.py /tmp hang") == []
+    assert pids_of("/client.py /dev/shm hang") == []
 
 
 def test_a_client_that_uses_a_published_port_is_stopped(tmp_path):
