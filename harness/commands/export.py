@@ -35,10 +35,13 @@ from splitbrain.harness.shrink.original import find_run
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.systems import choose_system
+from splitbrain.harness.stored_runs.run import read_isolation_level
+from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted import require_file
 from splitbrain.harness.validation import validate_test
+from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.workloads.base import Workload
 
 _LIVE_HINT = "--live writes a test that starts the system, and passes once the bug is fixed"
 
@@ -82,8 +85,11 @@ def export_command(
         )
         text = render_live_test(_build_live_test(artefact, confirmed, path), artefact.failure, pytest.parent)
     else:
-        artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, recorded.system, workload))
-        text = _render_history_test(artefact, path if path.is_dir() else path.parent)
+        artefact = msgspec.structs.replace(
+            artefact, definition=with_code(recorded, system or recorded.system, workload)
+        )
+        is_trusted = system is not None or not SYSTEMS.is_user_code(recorded.system)
+        text = _render_history_test(artefact, path if path.is_dir() else path.parent, is_trusted)
         hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
     Terminal().lines([*hints, write_test(pytest, text)])
 
@@ -139,7 +145,16 @@ def _format_path_argument(path: Path) -> str:
     return f"./{path}" if str(path).startswith("-") else str(path)
 
 
-def _render_history_test(artefact: Artefact, run: Path) -> str:
+def _create_workload(test: Test, run: Path, is_trusted: bool) -> Workload:
+    """Return the test's workload. Unless the system `is_trusted`, what it promises comes from the record alone."""
+    if is_trusted:
+        return test.new_workload()
+    workload = WORKLOADS.find(test.workload)()
+    workload.consistency, workload.isolation = test.consistency or None, read_isolation_level(run)
+    return workload
+
+
+def _render_history_test(artefact: Artefact, run: Path, is_trusted: bool) -> str:
     """Check the recorded history again, and return the source of a test of its violation.
 
     Raises `UsageError` if there is no history or no violation, or if only a custom model rejects the history.
@@ -152,7 +167,7 @@ def _render_history_test(artefact: Artefact, run: Path) -> str:
     require_file(history)
     recorded_history = jsonl.read(history, truncated_tail="drop")
     budget = Budget(seconds=test.check_limit_s)
-    result = test.new_workload().check(recorded_history, budget)
+    result = _create_workload(test, run, is_trusted).check(recorded_history, budget)
     if result.isolation is not None and result.anomaly is not None:
         return render_transactions_test(artefact, recorded_history, result.isolation)
     if result.violation is None:

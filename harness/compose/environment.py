@@ -186,7 +186,7 @@ class ComposeEnvironment(PodEnvironment):
                 service["healthcheck"] = {**service.get("healthcheck", {}), "interval": _HEALTH_INTERVAL}
                 service["healthcheck"].pop("start_period", None)
         for node in self.nodes:
-            self._templates[node] = services[node]
+            self._templates[node] = _replace_cpus(services[node])
             name = self._define_node(node, node, "program", self._read_commands(node)[NO_ROLE])
             self._current[node], self._created[node] = {NO_ROLE: name}, [name]
         await gather_all(map(self._write_files, self.nodes))
@@ -401,3 +401,10 @@ class ComposeEnvironment(PodEnvironment):
         kill = partial(kill_commands, agent=self._agent_container(self.nodes[0]), mark=mark)
         with suppress(EnvironmentFailure):  # the teardown removes its container
             await self._call_container("kill a client", self._helpers[service], kill)
+
+
+def _replace_cpus(service: Model) -> Model:
+    """Return the service with its limit of CPUs as a quota, or else the engine would refuse the fault `slow`."""
+    limits = service.get("deploy", {}).get("resources", {}).get("limits", {})
+    cpus = max(float(settings.pop("cpus", 0)) for settings in (service, limits))
+    return {**service, "cpu_quota": int(cpus * resources.PERIOD_US)} if cpus else service

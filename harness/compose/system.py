@@ -59,6 +59,7 @@ class ComposeSystem(System):
     """Bind-mounted directories, relative to the Compose file, that a run gets as copies instead of empty."""
     project: ClassVar[Project | None] = None
     """The resolved file. The harness sets this attribute."""
+    _from_section: ClassVar[set[str]]
 
     def __init_subclass__(cls) -> None:
         if "compose" in vars(cls):
@@ -107,6 +108,8 @@ def _apply_section(cls: type[ComposeSystem], project: Project) -> None:
     """Set the attributes that the section has, unless the class or one of its bases sets them. Raises `UsageError`."""
     section, hints = project.model.get(SECTION) or {}, get_type_hints(ComposeSystem, localns={"ClientPool": object})
     known = [*_ATTRIBUTES, *_TEXTS, "client"]
+    adapters = [vars(base) for base in cls.__mro__ if base not in ComposeSystem.__mro__]
+    own = {name for names in adapters for name in names.keys() - names.get("_from_section", set())}
     if not isinstance(section, dict):
         raise UsageError(f"{project.file}: {SECTION} must be a mapping with the keys nodes, port and client")
     for key, value in section.items():
@@ -119,8 +122,9 @@ def _apply_section(cls: type[ComposeSystem], project: Project) -> None:
         except (msgspec.ValidationError, UsageError) as error:
             raise UsageError(f"{project.file}: {SECTION}: {key}: {error}") from None
         for name, attribute in attributes.items():
-            if not declares(cls, name, ComposeSystem) and not (key == "client" and declares(cls, key)):
+            if {key, name}.isdisjoint(own):
                 setattr(cls, name, attribute)
+                cls._from_section = {*vars(cls).get("_from_section", ()), name}
 
 
 def _convert(key: str, value: object, hints: Mapping[str, Any], directory: Path) -> dict[str, object]:

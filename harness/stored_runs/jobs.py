@@ -62,7 +62,7 @@ class Job(msgspec.Struct, frozen=True):
 
 def parse_run_command(command: str) -> tuple[Cell, int] | None:
     """Return the cell and seed of a `splitbrain run` command line; None if it does not name them."""
-    flags = {option.flag: name for name, option in OPTIONS.items()}
+    flags = {option.flag: name for name, option in OPTIONS.items()} | {"--compose": "system"}
     values: dict[str, object] = {}
     try:
         arguments = iter(shlex.split(command)[2:])

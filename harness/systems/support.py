@@ -47,9 +47,9 @@ def list_member_methods(system: type[System]) -> list[str]:
     return [name for name in defined if callable(getattr(system, name)) and accepts_arguments(system, name, 2)]
 
 
-def declares(system: type[System], name: str, base: type[System] = System) -> bool:
-    """Return whether the adapter sets the attribute, instead of inheriting the default from `base`."""
-    return any(name in vars(cls) for cls in system.__mro__ if cls not in base.__mro__)
+def declares(system: type[System], name: str) -> bool:
+    """Return whether the adapter sets the attribute, instead of inheriting the default."""
+    return any(name in vars(cls) for cls in system.__mro__ if cls not in System.__mro__)
 
 
 def find_client_command(system: type[System], option: str | None = None) -> ClientCommand | None:

@@ -39,7 +39,7 @@ VOLUME = "/var/lib/splitbrain"
 """Where a container's volume is mounted. It holds the node's data: a container's own file system may sync slowly."""
 FUSE_DEVICE = "/dev/fuse"
 NO_FUSE = f"the machine of the Docker Engine has no {FUSE_DEVICE}: run `modprobe fuse` there"
-_PERIOD_US = 100_000
+PERIOD_US = 100_000
 _SUBNET_IN_USE_ERRORS = ("overlaps", "already used on the host")
 """How Docker and Podman say that a subnet is not free."""
 
@@ -178,7 +178,7 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
 
 def limit_cpu(client: DockerClient, container: str, quota_us: int) -> None:
     """Limit the container's CPU time in every 100 ms; -1 lifts the limit."""
-    client.api.update_container(container, cpu_period=_PERIOD_US, cpu_quota=quota_us)
+    client.api.update_container(container, cpu_period=PERIOD_US, cpu_quota=quota_us)
 
 
 def published_port(client: DockerClient, container: str, port: int) -> int:

@@ -164,7 +164,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         self._upgraded.add(node)
         await self._replace_containers(node)
         await self.start(node)
-        return f"{self._image(node)} {commands.format_commands(self._read_commands(node))}"
+        return f"{self._image(node)} {commands.format_commands(self._read_commands(node))}".strip()
 
     async def throttle(self, node: Node, quota_ms: float) -> None:
         """Set the quota of each of the node's own containers, and make `observe` measure it."""

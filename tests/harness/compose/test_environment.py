@@ -141,6 +141,8 @@ def test_an_adapter_has_the_faults_of_an_image_and_its_own(example, layer):
     dockerfile = example / "Dockerfile"
     dockerfile.write_text(dockerfile.read_text().replace("scratch", find_shell_image()))
     image = on_engine(lambda client: client.images.build(path=str(example), rm=True, labels={"new": ""})[0].id)
+    file = example / "docker-compose.yml"
+    file.write_text(file.read_text().replace("  build: .", "  build: .\n  deploy: {resources: {limits: {cpus: 0.9}}}"))
     (example / "kv.py").write_text(ADAPTER.replace("IMAGE", image))
     items = [*STEPS, *layer]
     steps = [
@@ -153,7 +155,7 @@ def test_an_adapter_has_the_faults_of_an_image_and_its_own(example, layer):
         results
     )
     assert faults["probe"]["evidence"]["returned"] == {"kv2": ["kv1:7000,kv2:7000,kv3:7000", "False", "journal", "in"]}
-    assert {results["checks"][name]["verdict"] for name in ("recovery", "exits", "hasjournal")} == {"valid"}
+    assert {results["checks"][name]["verdict"] for name in ("recovery", "exits", "has-journal")} == {"valid"}
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=["term", "kill"])

@@ -7,17 +7,22 @@ import os
 import socket
 import subprocess
 
+import msgspec
 import pytest
 
+from splitbrain import Event
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.compose import program
 from splitbrain.harness.definition import define
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
+from splitbrain.harness.replay.artefact import build_artefact
 from splitbrain.harness.replay.trust import with_code
 from splitbrain.harness.report.regression import render_live_test
 from splitbrain.harness.run.environment import require_possible
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
+from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.client import ClientCommand
 from splitbrain.harness.systems.support import find_client_command
@@ -61,6 +66,11 @@ def test_an_adapter_overrides_the_section(tmp_path):
     (tmp_path / "kv.py").write_text(f"import splitbrain\nclass Kv(splitbrain.ComposeSystem):\n    {body}\n")
     system = SYSTEMS.find(str(tmp_path / "kv.py"))
     assert (system.list_fixed_nodes(), system.port, find_client_command(system)) == ((*SERVICES,), 1, None)
+
+
+def test_a_subclass_with_another_file_has_the_section_of_that(tmp_path, file):
+    other = write_project(tmp_path, SERVICES, SECTION | {"nodes": ["kv2"]})
+    assert type("Other", (SYSTEMS.find(file),), {"compose": other}).list_fixed_nodes() == ("kv2",)
 
 
 def test_of_inactive_profiles_only_the_named_services_run(tmp_path):
@@ -148,6 +158,25 @@ def test_a_record_cannot_supply_the_file(file):
     assert f"--compose {file}" in test.command()
     with pytest.raises(UsageError, match="--compose"):
         with_code(test)
+
+
+def test_the_catalogue_knows_which_file_and_client_a_run_tested(file):
+    cell, _ = parse_run_command(define(Options(system=file, env="docker", client="true 'a b'"), 1).command())
+    assert (cell.system, cell.client) == (file, "true 'a b'")
+
+
+@pytest.mark.parametrize("system", ["gone.yml", "gone.py"])
+def test_a_history_is_exported_without_the_file_that_its_record_names(tmp_path, file, system):
+    test = msgspec.structs.replace(define(Options(system=file, env="docker", nemesis="none"), 1), system=system)
+    save(tmp_path / "artefact.json", build_artefact(test, None, ()))
+    calls = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", 2)]
+    events = [
+        Event(time=index, process=0, type=type_, f=f, key=0, value=value)
+        for index, (type_, f, value) in enumerate(calls)
+    ]
+    (tmp_path / "history.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(events))
+    done = run(tmp_path, "export", "artefact.json", "--pytest", "test_it.py")
+    assert (done.returncode, (tmp_path / "test_it.py").exists()) == (0, True), done.stderr
 
 
 def test_an_exported_test_finds_the_file_and_the_client(file, tmp_path, monkeypatch):
