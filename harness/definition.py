@@ -34,6 +34,7 @@ from splitbrain.harness.nemesis.selection import is_included, list_unsupported, 
 from splitbrain.harness.options import Options, Settings, parse_concurrency
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.builtin.cas_objects import TRANSITIONS
 from splitbrain.harness.systems.support import declares, find_client_command
 from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.test import (
@@ -114,14 +115,15 @@ def ask_client(system: type[System], option: str | None, say: Callable[[str], No
 def select_workload(system: type[System], named: str | None, offered: Collection[str] | None) -> str:
     """Return the named workload, or else the system's first for which a client process has `offered` all operations.
 
-    Raises `UsageError` if the client lacks one, and the adapter does not claim the workload.
+    Raises `UsageError` if the client lacks one that `cas` cannot emulate, and the adapter does not list workloads.
     """
     if offered is None:
         return named or system.workloads[0]
     is_declared = declares(system, "workloads")
     names = [named] if named else system.workloads if is_declared else ["cas-register", *WORKLOADS]
     possible = next((name for name in names if {*WORKLOADS.find(name).calls} <= {*offered}), None)
-    if possible is None and not is_declared:
+    is_emulated = named and {*offered} >= {"read", "cas"} and {*WORKLOADS.find(named).calls} <= {*offered, *TRANSITIONS}
+    if possible is None and not (is_declared or is_emulated):
         wanted = named or system.workloads[0]
         needs = f"the workload {short(wanted)} needs {', '.join(WORKLOADS.find(wanted).calls)}"
         hint = "`splitbrain workloads` lists the others"

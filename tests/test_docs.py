@@ -268,7 +268,7 @@ def test_the_documents_name_every_option():
     assert {name: options for name, options in missing.items() if options} == {}
 
 
-INTERNAL = {"SPLITBRAIN_NAMESPACE"}
+INTERNAL = {"SPLITBRAIN_BUILT_IMAGES", "SPLITBRAIN_NAMESPACE"}
 """Variables that only splitbrain sets."""
 
 

@@ -113,9 +113,7 @@ def judge(
     Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
     take long.
     """
-    faults: Sequence[FaultRow] = fault_rows(events)
-    if observations.is_first_start:  # no client can be answered before there is a cluster
-        faults = [msgspec.structs.replace(row, unanswered=False) for row in faults]
+    faults = _list_faults(events, observations)
     on_violation = on_violation if observations.layer_failure is None else lambda: None
     exits = find_unexplained_exits(observations.exits or (), recorded_faults(events))
     cluster_checks = _check_cluster(test, observations, events, exits)
@@ -161,6 +159,12 @@ def judge(
         profile=test.profile or UNSET,
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
     )
+
+
+def _list_faults(events: Sequence[Event], observations: RunObservations) -> Sequence[FaultRow]:
+    if observations.is_first_start:  # no client can be answered before there is a cluster
+        return [msgspec.structs.replace(row, unanswered=False) for row in fault_rows(events)]
+    return fault_rows(events)
 
 
 def _amend_checks(

@@ -101,9 +101,8 @@ def replay_command(
     definition = with_sensitive_settings(definition, env, settings)
     artefact = msgspec.structs.replace(artefact, definition=definition)
     if fail_fast and not definition.fail_fast:  # the replay may end sooner, so its digest cannot be compared
-        artefact = msgspec.structs.replace(
-            artefact, definition=msgspec.structs.replace(definition, fail_fast=True), digest=None
-        )
+        definition = msgspec.structs.replace(definition, fail_fast=True)
+        artefact = msgspec.structs.replace(artefact, definition=definition, digest=None)
     recorded = path if path.is_dir() else path.parent
     replay = Replay(artefact, recorded, env or artefact.definition.environment, aim_anew, store, terminal)
     if bisect:
@@ -260,12 +259,19 @@ class Replay:
             causes = short("; ".join(self.causes), 500)
             return f"not the recorded run ({causes or versions}); this one is {self.outcomes[0].verdict}"
         if len(self.runs) > 1 or not is_exact_replay(self.artefact, self.environment):
-            return str(tally_replays(self.artefact.failure, self.outcomes))
+            return f"{tally_replays(self.artefact.failure, self.outcomes)}{self._describe_change()}"
         failure = first_signature(self.outcomes[0])
         if failure is None:
             return "the failure did not reproduce" if self.artefact.failure else "no failure, as recorded"
         same = find_recurrence(self.artefact.failure, self.outcomes[0])
         return f"the failure reproduced: {same}" if same else f"a different failure: {failure}"
+
+    def _describe_change(self) -> str:
+        """Return the end of a summary, if real nodes have run another version of the system than was recorded."""
+        old, new = self._recorded_results and self._recorded_results.system_version, self.outcomes[0].system_version
+        if not (old and new) or old == new or self.environment != self.artefact.definition.environment:
+            return ""
+        return "; the system's code, images or variables differ from those of the recorded run"
 
     def format_other_failures(self) -> str:
         """Return the end of a summary: the first failure of each check, except the one that the summary names."""

@@ -68,7 +68,7 @@ def try_command(
     Exits with 0 if all steps pass, 1 if a step fails, 2 if a step was skipped.
     """
     if (system := choose_system(system, compose)) is None:
-        raise UsageError("SYSTEM: missing; name an adapter such as kv.py, or give --compose FILE")
+        raise UsageError("Missing argument 'SYSTEM': name an adapter such as kv.py, or give --compose FILE")
     system_class, given, terminal = SYSTEMS.find(system), select_given(options), Terminal(json)
     environment = _choose_environment(options["env"], system_class)
     options["nodes"] = given.get("nodes", len(system_class.list_fixed_nodes()) or _NODES)
@@ -114,7 +114,8 @@ def _run_in_scratch_directory(
         terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
-        environment = create_environment(test, adapter, directory.path, terminal.say)
+        # The step `data` can see into a service's container only beside the disk layer.
+        environment = create_environment(test, adapter, directory.path, terminal.say, bool(test.fixed_nodes))
         logs = [Path(node, Path(log).name) for node in test.nodes for log in (*adapter.logs, CLIENT_LOG)]
         try:
             findings = run_smoke_test(test, environment, adapter, directory, on_result)

@@ -118,11 +118,18 @@ class ComposeEnvironment(PodEnvironment):
         network = self._plan_network()
         self._model = network.model
         storage = await self._prepare_storage()
-        for notice in (*network.notices, *storage.notices):
+        variables = ", ".join(self._project.find_variables())
+        for notice in (
+            *network.notices,
+            *storage.notices,
+            *[f"variables from the environment: {variables}"] * bool(variables),
+        ):
             self.say(notice)
         if (reason := self._find_data_obstacle()) is not None and DISK in self._layers.wanted:
             self._layers.rule_out(DISK, reason)
         await self._layers.rule_out_impossible()
+        if not self._layers.wanted:  # then the agents do not see the nodes' processes
+            self.stray_data = None
         await self._create_services()
         deadline_ns = self.now_ns() + int(self._system.startup_timeout_s * 1e9)
         while (wait := await self._start_due_services()) and not self._started.issuperset(self.nodes):

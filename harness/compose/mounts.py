@@ -6,6 +6,7 @@ disk layer and the faults `wipe` and `damage` reach it. The node still sees it a
 
 from __future__ import annotations
 
+import os
 import posixpath
 import re
 from collections.abc import Collection, Iterator, Mapping
@@ -16,6 +17,8 @@ from splitbrain.harness.compose.program import Model
 
 _CONFIGURATION = r"^/etc/|conf|cert|secret|tls|ssl"
 """A directory that is mounted at such a path is not taken for data."""
+_INPUT_SUFFIXES = (".sh", ".py", ".js", ".jar", ".conf", ".cfg", ".ini", ".properties", ".toml", ".yaml", ".yml")
+"""Nor is one with such a file, or an executable, that the service's command names."""
 
 
 @dataclass
@@ -83,9 +86,9 @@ class Storage:
         for source in sorted({mount["source"] for _, mount in self._list_mounts("bind")}):  # parents come first
             path, mounts = Path(source), [mount for _, mount in self._list_mounts("bind", source)]
             parent = next((copy for copy in self.copies if path.is_relative_to(copy)), None)
-            if path.is_char_device():
+            if source.startswith("/dev/") and path.is_char_device():
                 continue
-            if self._is_data(source) or not (parent or path.exists()):
+            if self._is_data(source) or not (parent or os.path.exists(path)):
                 emptied.append(source)
                 replacement: Model = {"type": "volume", "source": self._add_volume()}
             elif parent or self._list_writers("bind", source):
@@ -110,12 +113,22 @@ class Storage:
         """Return whether a bind mount must begin empty. A copy of a running database would be inconsistent."""
         path, mounts = Path(source), [*self._list_mounts("bind", source)]
         writers = self._list_writers("bind", source)
-        if not writers or path.is_file() or any(copied.is_relative_to(path) for copied in self.copied):
+        if not writers or os.path.isfile(path) or any(copied.is_relative_to(path) for copied in self.copied):
             return False
-        if path.exists() and any(re.search(_CONFIGURATION, mount["target"]) for _, mount in mounts):
+        if os.path.exists(path) and any(self._is_input(name, mount) for name, mount in mounts):
             return False
         is_declared = any(mount["target"] in self.declared[name] for name, mount in mounts)
         return is_declared or len(writers & self.roots.keys()) == 1
+
+    def _is_input(self, name: str, mount: Model) -> bool:
+        """Return whether a bind mount seems to hold the service's program or configuration."""
+        service = self.model["services"][name]
+        line = " ".join([*(service.get("entrypoint") or ()), *(service.get("command") or ())])
+        paths = (posixpath.join(service.get("working_dir", "/"), word) for word in re.split(r"[\s=]+", line))
+        names = [posixpath.relpath(path, mount["target"]) for path in paths if path.startswith(f"{mount['target']}/")]
+        files = [file for file in (Path(mount["source"], name) for name in names) if os.path.isfile(file)]
+        is_named = any(file.suffix in _INPUT_SUFFIXES or os.access(file, os.X_OK) for file in files)
+        return is_named or re.search(_CONFIGURATION, mount["target"]) is not None
 
     def _replace_volumes(self) -> None:
         """Replace every volume with a new one, except an external one that no service writes to."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import stat
 from collections.abc import Collection, Iterator
@@ -33,6 +34,11 @@ class Project:
     @property
     def services(self) -> dict[str, Model]:
         return dict(self.model["services"])
+
+    def find_variables(self) -> dict[str, str]:
+        """Return the environment variables that the file interpolates, and that are set."""
+        names = re.findall(r"(?<!\$)\$\{?(\w+)", self.file.read_text(encoding="utf-8", errors="replace"))
+        return {name: os.environ[name] for name in sorted({*names} & os.environ.keys() - {"PWD", "HOME"})}
 
     def with_services(self, names: Collection[str]) -> Project:
         """Return the project with these services too, if they belong to inactive profiles. Raises `UsageError`."""

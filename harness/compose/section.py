@@ -5,19 +5,25 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from splitbrain.harness.compose.project import SECTION, Project
+from splitbrain.harness.compose.startup import COMPLETED
 
 
 def suggest_section(project: Project, client: Sequence[str]) -> str:
-    """Return the section as YAML. The nodes are the largest group of services with similar names, or else images."""
+    """Return the section as YAML. The nodes are the largest group of services with one image or similar names."""
     services = project.services
-    by_name = _find_largest_group(project, lambda name: re.sub(r"\d+|(?<=[-_])[a-z]$", "", name))
+    by_name = _find_largest_group(services, lambda name: re.sub(r"\d+|(?<=[-_])[a-z]$", "", name))
+    needs = [pair for service in services.values() for pair in service.get("depends_on", {}).items()]
+    jobs = {name for name, need in needs if need["condition"] == COMPLETED}
     by_image = _find_largest_group(
-        project, lambda name: json.dumps([services[name].get(key) for key in ("image", "build")])
+        [name for name in services if name not in jobs],
+        lambda name: json.dumps(
+            [services[name].get("image") or services[name].get("build"), "volumes" in services[name]]
+        ),
     )
-    nodes = by_name if len(by_name) > 1 else by_image
+    nodes = max(by_image, by_name, key=len)
     ports = [port["target"] for node in nodes for port in services[node].get("ports", ())]
     ports += [str(port).partition("/")[0] for node in nodes for port in services[node].get("expose", ())]
     return (
@@ -28,8 +34,8 @@ def suggest_section(project: Project, client: Sequence[str]) -> str:
     )
 
 
-def _find_largest_group(project: Project, find_key: Callable[[str], str]) -> list[str]:
+def _find_largest_group(names: Iterable[str], find_key: Callable[[str], str]) -> list[str]:
     groups = defaultdict(list)
-    for name in project.services:
+    for name in names:
         groups[find_key(name)].append(name)
     return max(groups.values(), key=len, default=[])

@@ -13,7 +13,7 @@ from splitbrain.harness.compose.program import Model
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 
-_STARTED, _HEALTHY, _COMPLETED = "service_started", "service_healthy", "service_completed_successfully"
+_STARTED, _HEALTHY, COMPLETED = "service_started", "service_healthy", "service_completed_successfully"
 
 
 class ServiceState(NamedTuple):
@@ -57,7 +57,7 @@ class Dependencies:
             for name, service in services.items()
         }
         needs = [pair for node in nodes for pair in self._needs[node].items()]
-        jobs = {name: need for name, need in needs if need["condition"] == _COMPLETED and not self._needs_node(name)}
+        jobs = {name: need for name, need in needs if need["condition"] == COMPLETED and not self._needs_node(name)}
         for node in nodes:
             self._needs[node] |= jobs
 
@@ -77,7 +77,7 @@ class Dependencies:
                 continue
             if state.exit_code is not None and need.get("required", True):
                 raise ServiceExited(other, name)
-            if state.exit_code is None and condition == _COMPLETED:
+            if state.exit_code is None and condition == COMPLETED:
                 return f"{other} has not finished"
             if state.exit_code is None and state.is_healthy is None:
                 raise EnvironmentFailure(f"{name} waits for {other} to be healthy, but that has no health check")

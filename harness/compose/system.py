@@ -15,11 +15,11 @@ from typing import Any, ClassVar, get_args, get_origin, get_type_hints
 import msgspec
 
 from splitbrain.harness.compose.project import SECTION, Project
-from splitbrain.harness.environments.base import Connections, Node
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.client import ClientCommand, split_command
 from splitbrain.harness.systems.support import declares, find_client_command
 from splitbrain.harness.systems.timeouts import Timeouts
@@ -79,18 +79,16 @@ class ComposeSystem(System):
             raise UsageError(f"--system {cls.name}: set its attribute `compose` to the path of a Compose file")
         return tuple(cls.nodes)
 
+    @classmethod
+    def describe_deployment(cls) -> str:
+        return repr((cls.project.file.read_bytes(), cls.project.find_variables())) if cls.project else ""
+
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Sequence[str]:
         """Return what replaces the service's `command`; an empty list to keep it."""
         return []
 
     def checked_command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         return [] if self.described("command", node, nodes) == [] else super().checked_command(node, nodes)
-
-    async def ask_status(self, environment: Connections, node: Node, timeout_s: float) -> NodeStatus | None:
-        """Use the node's health check, if it has one and neither the adapter nor the client reports its status."""
-        if self.has_leader or declares(type(self), "status") or (passes := await environment.is_healthy(node)) is None:
-            return await super().ask_status(environment, node, timeout_s)
-        return NodeStatus() if passes else None
 
 
 def load_system(name: str) -> type[ComposeSystem]:
@@ -147,7 +145,9 @@ def _validate(cls: type[ComposeSystem], project: Project) -> None:
     """Raise `UsageError` if an attribute is missing or wrong."""
     where = f"{project.file}: {SECTION}"
     if SECTION not in project.model and not cls.nodes:
-        raise UsageError(f"{project.file} has no section {SECTION}; `splitbrain init --compose FILE` prints one")
+        typos = difflib.get_close_matches(SECTION, project.model, 1)
+        hint = f"correct `{typos[0]}`" if typos else "`splitbrain init --compose FILE` prints one"
+        raise UsageError(f"{project.file} has no section {SECTION}; {hint}")
     if not cls.nodes or isinstance(cls.nodes, str) or len({*cls.nodes}) < len(cls.nodes):
         raise UsageError(f"{where}: `nodes` must list the services that get faults, each once")
     if name := next((name for name in cls.nodes if not re.match(WORD, name)), None):
@@ -158,8 +158,17 @@ def _validate(cls: type[ComposeSystem], project: Project) -> None:
         raise UsageError(f"{where}: `data` must list absolute paths in a node's container, such as /var/lib/kv")
     if not cls.workloads:
         raise UsageError(f"{where}: `workloads` is empty; leave it out to use what the client's operations allow")
-    for workload in cls.workloads:
-        WORKLOADS.require(workload)
+    try:
+        for workload in cls.workloads:
+            WORKLOADS.require(workload)
+    except UsageError as error:
+        raise UsageError(f"{where}: workloads: {str(error).removeprefix('--workload ')}") from None
+    ports = [port for node in cls.nodes for port in project.services.get(node, {}).get("ports", ())]
+    targets = {port["target"] for port in ports if str(port.get("published")) == str(cls.port)}
+    if targets and all(port["target"] != cls.port for port in ports):
+        raise UsageError(
+            f"{where}: port: {cls.port} is published on this machine; inside the container it is {min(targets)}"
+        )
     if (command := find_client_command(cls)) is not None and command.service in cls.nodes:
         problem = f"the client cannot run in the node {command.service}, which faults kill"
         raise UsageError(f"{where}: {problem}; name a helper service, which may have the same image")

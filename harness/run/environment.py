@@ -67,10 +67,12 @@ def choose(name: str) -> tuple[str, str]:
     raise AssertionError("the simulator needs nothing")
 
 
-def create_environment(test: Test, system: System, directory: Path, say: Callable[[str], None]) -> Environment:
+def create_environment(
+    test: Test, system: System, directory: Path, say: Callable[[str], None], wants_disk_layer: bool = False
+) -> Environment:
     """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there."""
     # Without disk faults, a separate small disk would only risk running full.
-    layers = test.select_layers(system) | ({"disk"} if test.needs_points else set())
+    layers = test.select_layers(system) | ({"disk"} if test.needs_points or wants_disk_layer else set())
     disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
     _require_environment(test)
     if test.environment == "docker":

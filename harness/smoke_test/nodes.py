@@ -285,7 +285,7 @@ async def check_data(fixture: Fixture) -> str:
                 ("/tmp/", f"{environment.location(node).directory}/")
             )
             raise StepFailed(f"{node} writes to {files.paths[0]}, {_SHARED}" if is_shared else str(files))
-    return "nodes keep no data outside `node.data`"
+    return f"nodes keep no data outside {search.home}"
 
 
 async def _restart_and_read(fixture: Fixture, search: StrayDataSearch, node: Node) -> None:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING
-from zlib import crc32
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -46,7 +44,7 @@ class _Systems(OpenRegistry["System"]):
         return load_system(name)
 
     def version_of(self, name: str) -> str:
-        return f"{crc32(Path(name).read_bytes()):08x}" if is_compose_file(name) else super().version_of(name)
+        return "compose" if is_compose_file(name) else super().version_of(name)
 
     def equivalent_names(self, name: str) -> tuple[str, ...]:
         return (name,) if is_compose_file(name) else super().equivalent_names(name)

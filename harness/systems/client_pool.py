@@ -36,6 +36,8 @@ class ClientPool:
         """Describes a reply that the client has contradicted, so that the history may be wrong."""
         self.last_failure: str | None = None
         """How a process failed, if that is why the latest unsuccessful operation was so."""
+        self.status_problems: dict[Node, str] = {}
+        """What was wrong with the latest `status` of each node, if anything."""
         self._get_startup_timeout_s = get_startup_timeout_s
         self._first_start_s: float | None = None
         self._processes: set[ClientProcess] = set()
@@ -53,9 +55,17 @@ class ClientPool:
         client, last_failure = self.open_client(environment, node, timeout_s), self.last_failure
         try:
             await client.open(is_node_up=False)
-            return await client.call("status")
-        except (Definite, Indefinite):
+            status = await client.call("status")
+        except (Definite, Indefinite) as error:
+            self.status_problems[node] = f"failed: {error}"
             return None
+        else:
+            self.status_problems.pop(node, None)
+            if isinstance(status, dict) and status.get("leader") and status["leader"] not in environment.nodes:
+                self.status_problems[node] = (
+                    f"names the leader {short(repr(status['leader']))}, which is no node's name"
+                )
+            return status
         finally:
             client.close()
             self.last_failure = last_failure
@@ -80,8 +90,8 @@ class ClientPool:
             is_late = time.monotonic() - began_s >= limit_s
             # A client that connects before it reports ready may exit because the node is still starting.
             if self._first_start_s is None and (is_node_up or is_late):
-                hint = 'it must first print and flush a line such as {"type": "ready", "operations": ["read", "write"]}'
-                hint += f"; if it needs longer, raise {describe_setting('startup_timeout')}" if is_late else ""
+                hint = f"it must flush that line; if it needs longer, raise {describe_setting('startup_timeout')}"
+                hint = hint if is_late else "it must first report ready, as docs/clients.md describes"
                 raise UsageError(f"the client {self.command} {error}{printed}; {hint}") from None
             self.last_failure = str(error)
             raise Definite(f"the client {error}{printed}") from None

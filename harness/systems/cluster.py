@@ -222,13 +222,17 @@ class Cluster(msgspec.Struct):
         return False
 
     async def _describe_status_timeouts(self) -> list[Problem]:
-        """Return a hint if `status` timed out on any node. It has no rule, so it does not change a signature."""
+        """Return a hint if `status` timed out or failed on any node. It has no rule, so it changes no signature."""
         nodes = ", ".join(await self.environment.call_adapter(_list_status_timeouts, self.system))
         limit_s = self.system.status_timeout_s
         hint = (
             f"`status` timed out on {nodes} (the limit is {limit_s:g} s, set by {describe_setting('status_timeout')})"
         )
-        return [Problem(hint, rule="")] if nodes else []
+        pool = self.system.client_processes
+        problems = (
+            [f"the client's `status` of {node} {text}" for node, text in pool.status_problems.items()] if pool else []
+        )
+        return [Problem(text, rule="") for text in ([hint] if nodes else problems[:1])]
 
     async def _describe_exits(self) -> list[Problem]:
         """Return which nodes' processes have ended, with the last lines of their logs."""

@@ -108,6 +108,7 @@ class SystemVersion:
         self.declared = version if isinstance(version, str) else ""
         self._code = "" if self.declared or name in SYSTEMS else SYSTEMS.version_of(name)
         self._files, self._has_one_image = "", True
+        self._deployment = system.describe_deployment()
         if self._code and (cls.files is not System.files or system.image) and not needs_linux():
             with suppress(msgspec.DecodeError):  # the child died
                 answer = _call_in_child(lambda: msgspec.json.encode(_inspect_adapter(cls)))
@@ -119,7 +120,7 @@ class SystemVersion:
         if not self._code:
             return self.declared or " and ".join(versions)
         # If the tuning chooses the image, a run knows the content of only one.
-        parts = [*versions, *filter(None, [self._files]), *(image_ids if self._has_one_image else ())]
+        parts = [*versions, *filter(None, [self._files, self._deployment]), *(image_ids if self._has_one_image else ())]
         return f"{self._code}+{_compute_checksum(parts)}" if parts else self._code
 
 

@@ -31,7 +31,7 @@ def flags_of(command: str) -> set[str]:
 def example_of(name: str) -> object:
     """Return a valid value that is not the default."""
     option = OPTIONS[name]
-    return list(option.choices)[-1] if option.choices else option.kind(7)
+    return list(option.choices)[-1] if option.choices else "true" if name == "client" else option.kind(7)
 
 
 def test_every_option_has_its_flags():
@@ -81,7 +81,7 @@ def test_stored_records_keep_the_order_of_their_fields():
 
 
 def test_no_class_declares_a_timeout_or_an_optional_setting_again():
-    """The other options have names, such as `nodes`, that many classes use for something else."""
+    """The other options have names, such as `nodes` and `client`, that many classes use for something else."""
     declarations = [
         (node.name, field.target.id)
         for path in (ROOT / "harness").rglob("*.py")
@@ -93,4 +93,7 @@ def test_no_class_declares_a_timeout_or_an_optional_setting_again():
     # Adapters set the attributes of `System`, and `Test` stores the operation timeout even at its default.
     # `Swarm` keeps the one that a profile has replaced.
     others = sorted((cls, name) for cls, name in declarations if cls != "System")
-    assert others == [("Swarm", "operation_timeout_s"), ("Test", "operation_timeout_s")]
+    assert [pair for pair in others if pair[1] != "client"] == [
+        ("Swarm", "operation_timeout_s"),
+        ("Test", "operation_timeout_s"),
+    ]

@@ -80,6 +80,13 @@ def test_the_example_passes_the_smoke_test(example):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def test_the_smoke_test_finds_data_outside_the_volume(example):
+    file = example / "docker-compose.yml"
+    file.write_text(file.read_text().replace("kv2:/data", "kv2:/elsewhere"))
+    steps = json.loads(run(example, "try", *EXAMPLE, "--json").stdout)["steps"]
+    assert [step["step"] for step in steps if step["outcome"] == "change"] == ["data"]
+
+
 def test_a_campaign_leaves_the_running_project_of_the_team_alone(tmp_path):
     team = Team(tmp_path / "team")
     team.start()

@@ -101,6 +101,18 @@ def test_a_writable_bind_mount_begins_empty_if_it_holds_data(team, users, source
     assert [str(team / source) in notice for notice in storage.notices] == [True]
 
 
+@pytest.mark.parametrize(("name", "is_copied"), [("start.sh", True), ("kv.db", False)])
+def test_a_bind_mount_with_the_program_of_a_node_is_copied(team, name, is_copied):
+    (team / "full" / name).touch()
+    model = {
+        "name": "team",
+        "services": {"kv1": {"command": ["sh", f"/app/{name}"], "volumes": [mount(team / "full", "/app")]}},
+    }
+    storage = Storage(model, {"kv1": "/run/kv1"}, "/run/copies", {"kv1": ()}, [], LABELS)
+    storage.replace_mounts()
+    assert bool(storage.copies) == is_copied
+
+
 def test_a_reader_sees_the_copy_that_another_service_writes(team):
     mounts = {"helper": [mount(team / "full", "/out")], "kv1": [mount(team / "full/inner", "/in", read_only=True)]}
     services = replace(team, mounts).model["services"]

@@ -9,10 +9,13 @@ import subprocess
 
 import msgspec
 import pytest
+from ruamel.yaml import YAML
 
 from splitbrain import Event
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.compose import program
+from splitbrain.harness.compose.project import Project
+from splitbrain.harness.compose.section import suggest_section
 from splitbrain.harness.definition import define
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
@@ -25,11 +28,12 @@ from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.client import ClientCommand
+from splitbrain.harness.systems.program import SystemVersion
 from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.testing.keywords import define_case
 from support.compose import require_compose, require_program, run, write_project
 
-SERVICES = {name: {"image": "kv", "ports": ["7000"]} for name in ("kv1", "kv2", "kv3")}
+SERVICES = {name: {"image": "kv", "ports": [f"1700{index}:7000"]} for index, name in enumerate(["kv1", "kv2", "kv3"])}
 SECTION = {"nodes": [*SERVICES], "port": 7000, "client": ["true"]}
 
 
@@ -86,6 +90,7 @@ def test_of_inactive_profiles_only_the_named_services_run(tmp_path):
         ({"nodes": ["kv1", "kv1"]}, "nodes"),
         ({"nodes": "kv1"}, "nodes"),
         ({"port": 0}, "port"),
+        ({"port": 17000}, " 7000"),
         ({"prot": 1}, "port"),
         ({"client": []}, "client"),
         ({"client": {"service": "tools", "command": ["c"]}}, "tools"),
@@ -160,6 +165,30 @@ def test_a_record_cannot_supply_the_file(file):
         with_code(test)
 
 
+def test_the_version_changes_with_the_variables_of_the_file(tmp_path, monkeypatch):
+    load(tmp_path, {"helper": {"image": "kv:${TAG:-1}", "command": "echo $$OTHER"}})
+    name = str(tmp_path / "compose.yml")
+
+    def version(**variables):
+        for variable, value in variables.items():
+            monkeypatch.setenv(variable, value)
+        return SystemVersion(name, SYSTEMS.find(name)()).describe({}, [])
+
+    assert version() == version(OTHER="1") != version(TAG="2")
+
+
+def test_init_takes_a_primary_for_a_node_and_an_init_container_for_none(tmp_path):
+    node = {
+        "image": "kv",
+        "volumes": ["/data"],
+        "depends_on": {"init": {"condition": "service_completed_successfully"}},
+    }
+    services = {"primary": node | {"expose": [6379]}, "replica1": node, "replica2": node, "cli": {"image": "kv"}}
+    file = write_project(tmp_path, services | {"init": {"image": "kv", "volumes": ["/data"]}})
+    section = YAML().load(suggest_section(Project.load(file), ["./client"]))["x-splitbrain"]
+    assert section == {"nodes": ["primary", "replica1", "replica2"], "port": 6379, "client": ["./client"]}
+
+
 def test_the_catalogue_knows_which_file_and_client_a_run_tested(file):
     cell, _ = parse_run_command(define(Options(system=file, env="docker", client="true 'a b'"), 1).command())
     assert (cell.system, cell.client) == (file, "true 'a b'")
@@ -229,6 +258,9 @@ def test_init_writes_a_client_that_speaks_the_protocol(tmp_path, marker, compile
     test = define(Options(system=str(file)), 1)
     assert (test.nodes, test.workload, SYSTEMS.find(test.system).port) == ((*SERVICES,), "cas-register", 7000)
     variables = {**os.environ, "SPLITBRAIN_ADDRESS": "a", "SPLITBRAIN_PORT": "1", "SPLITBRAIN_TIMEOUT_MS": "1000"}
-    request = b'{"id":1,"f":"cas","args":[7,null,1]}\n'
+    request = b'{"id":1,"f":"cas","args":[7,null,1]}\n{"id":2,"f":"status","args":[]}\n'
     output = subprocess.check_output(test.client_command.words, input=request, cwd=tmp_path, env=variables, timeout=60)
-    assert json.loads(output.splitlines()[1]).items() >= {"id": 1, "type": "fail"}.items()
+    assert [(reply["id"], reply["type"]) for reply in map(json.loads, output.splitlines()[1:])] == [
+        (1, "fail"),
+        (2, "fail"),
+    ]

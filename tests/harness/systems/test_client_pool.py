@@ -210,6 +210,18 @@ def test_a_workload_that_the_client_does_not_allow_is_refused(named):
         select_workload(Open, named, {"read"})
 
 
+def test_a_named_workload_may_be_emulated_with_cas():
+    assert select_workload(Open, "counter", {"read", "cas"}) == "counter"
+
+
+@pytest.mark.parametrize("body", ["sys.exit(1)", "reply(value={'leader': 'b.example'})"])
+def test_a_wrong_status_can_be_explained(body):
+    program = PUPPET.replace('"do"', '"status"').replace('exec(request["args"][0])', body)
+    assert with_pool(lambda client, pool: pool.ask_status(NODES, "b", LONG_S), program)[1].status_problems.keys() == {
+        "b"
+    }
+
+
 def test_the_nearest_definition_of_a_client_applies():
     class Python(Open):
         def client_command(self, node): ...
