@@ -117,8 +117,11 @@ class StrayData:
             self._add_named_place("", path)
         self._marked_ns = time.clock_gettime_ns(_CLOCK_OF_FILES)
 
-    def watch(self) -> bool:
-        """Watch the files that have changed since `mark`, and return whether there are any."""
+    def watch(self, is_up: bool = False) -> bool:
+        """Watch the files that have changed since `mark`, and return whether there are any.
+
+        If the node `is_up`, the call must be repeated once it is down.
+        """
         self._follower.close()
         self._watched.clear()
         changed = {
@@ -127,6 +130,8 @@ class StrayData:
             for path, route, status in self._walk(place)
             if status.st_size and (status.st_mtime_ns >= self._marked_ns or path in self._mapped)
         }
+        if is_up and self._root_device is not None:  # the files in a container's root can be watched only once
+            return bool(changed)
         self._places = [place for place in self._places if not self._is_in_root(place.descriptor)]
         in_root: list[_WatchedFile] = []
         with suppress(OSError), self._root_resources:  # the user may have used up all instances of inotify

@@ -29,7 +29,7 @@ def inspect_service(client: DockerClient, container: str) -> ServiceState:
 
 
 def inspect_image(client: DockerClient, image: str) -> Model:
-    return dict(client.images.get(image).attrs["Config"] or {})
+    return dict(client.images.get(image).attrs)
 
 
 def find_volume(client: DockerClient, agent: str) -> str:

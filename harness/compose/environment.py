@@ -7,7 +7,6 @@ The network and the agents are those of any `docker` run, and everything has the
 from __future__ import annotations
 
 import asyncio
-import copy
 import dataclasses
 import posixpath
 import secrets
@@ -26,6 +25,7 @@ from splitbrain.harness.compose.mounts import Storage
 from splitbrain.harness.compose.network import Network, move_to_network
 from splitbrain.harness.compose.ports import list_connections, list_published_ports
 from splitbrain.harness.compose.program import Model
+from splitbrain.harness.compose.services import describe_node, describe_service
 from splitbrain.harness.compose.startup import (
     Dependencies,
     ServiceExited,
@@ -54,8 +54,6 @@ _GRACE_S = 30.0
 """How long Compose may continue after a signal. Otherwise the engine may create a container after the teardown."""
 _POLL_S = 0.1
 _MAX_RESTARTS, _FIRST_RESTART_NS = 6, 500_000_000
-_HEALTH_INTERVAL = "1s"
-"""With the usual 30 s, a restarted node would seem to be down for much longer than it is."""
 
 
 class ComposeEnvironment(PodEnvironment):
@@ -68,10 +66,11 @@ class ComposeEnvironment(PodEnvironment):
         assert self._system.project is not None
         self._project = self._system.project
         self._dependencies = Dependencies(self._project.services, self.nodes)
+        self._labels = resources.run_labels(self._run_name)
         self._model: Model = {}
         self._templates: dict[Node, Model] = {}
         """The service of each node, without what differs between its containers."""
-        self._image_settings: dict[str, Model] = {}
+        self._image_details: dict[str, Model] = {}
         self._data: Mapping[Node, Mapping[str, str]] = {}
         self._has_copies = False
         self._restarts: dict[Node, tuple[int, int]] = {}
@@ -94,7 +93,7 @@ class ComposeEnvironment(PodEnvironment):
         if (upgrade := self._system.upgrade_image) is not None:
             images[upgrade] = await require_image(self._engine, self.say, upgrade)
         for image in {*images.values()}:
-            self._image_settings[image] = await self._call_container("look at an image", image, calls.inspect_image)
+            self._image_details[image] = await self._call_container("look at an image", image, calls.inspect_image)
         return images
 
     def _image(self, node: Node) -> str:
@@ -118,13 +117,10 @@ class ComposeEnvironment(PodEnvironment):
         network = self._plan_network()
         self._model = network.model
         storage = await self._prepare_storage()
-        variables = ", ".join(self._project.find_variables())
-        for notice in (
-            *network.notices,
-            *storage.notices,
-            *[f"variables from the environment: {variables}"] * bool(variables),
-        ):
+        for notice in (*network.notices, *storage.notices):
             self.say(notice)
+        if variables := self._project.find_variables():
+            self.say(f"variables from the environment: {', '.join(variables)}")
         if (reason := self._find_data_obstacle()) is not None and DISK in self._layers.wanted:
             self._layers.rule_out(DISK, reason)
         await self._layers.rule_out_impossible()
@@ -148,20 +144,14 @@ class ComposeEnvironment(PodEnvironment):
         volumes = {
             node: await self._call_container("find a volume", agents[node], calls.find_volume) for node in self.nodes
         }
-        declared = {
-            name: {
-                *map(posixpath.normpath, (*self._read_image(name, "Volumes"), *(system.data if name in agents else ())))
-            }
-            for name in self._model["services"]
-        }
         directory, first = self._project.file.parent, self.nodes[0]
         storage = Storage(
             self._model,
             {node: f"{volume}/{node}/data" for node, volume in volumes.items()},
             f"{volumes[first]}/{calls.COPIES}",
-            declared,
+            {name: self._list_data_paths(name) for name in self._model["services"]},
             [Path(posixpath.normpath(directory / path)) for path in (".", *system.copied)],
-            resources.run_labels(self._run_name),
+            self._labels,
         )
         storage.replace_mounts()
         self._data, self._has_copies = storage.data, bool(storage.copies)
@@ -169,7 +159,7 @@ class ComposeEnvironment(PodEnvironment):
         for node, directories in storage.data.items():
             paths = [f"{self._locations[node].data}/{name}" for name in (".", *directories.values())]
             await self._run_beside(node, "mkdir", "-p", "-m", "777", *paths)
-            self.stray_data.add_volumes(directories)
+            self.stray_data.add_volumes(node, directories)
         if storage.copies:
             work = partial(calls.copy_paths, agent=agents[first], paths=storage.copies)
             await self._engine.call(
@@ -177,23 +167,18 @@ class ComposeEnvironment(PodEnvironment):
             )
         return storage
 
-    def _read_image(self, service: str, setting: str) -> Sequence[str]:
-        return list(self._image_settings[self.images[service]].get(setting) or ())
+    def _list_data_paths(self, service: str) -> set[str]:
+        """Return the directories that are known to hold the service's data, even if the file mounts nothing there."""
+        declared = self._image_details[self.images[service]]["Config"].get("Volumes") or ()
+        return {*map(posixpath.normpath, (*declared, *(self._system.data if service in self.nodes else ())))}
 
     async def _create_services(self) -> None:
         """Complete the model, and create a container for each service."""
         services = self._model["services"]
-        for name, service in services.items():
-            for key in ("build", "profiles", "develop", "logging"):  # the harness reads the logs from the engine
-                service.pop(key, None)
-            service.update(image=self.images[name], pull_policy="never")
-            # With the team's labels, a proxy of the team's own project might route requests to this run.
-            service["labels"] = resources.run_labels(self._run_name)
-            if "healthcheck" in service or self._read_image(name, "Healthcheck"):
-                service["healthcheck"] = {**service.get("healthcheck", {}), "interval": _HEALTH_INTERVAL}
-                service["healthcheck"].pop("start_period", None)
+        for name in services.keys() - {*self.nodes}:
+            services[name] = describe_service(services[name], self._image_details[self.images[name]], self._labels)
         for node in self.nodes:
-            self._templates[node] = _replace_cpus(services[node])
+            self._templates[node] = services[node]
             name = self._define_node(node, node, "program", self._read_commands(node)[NO_ROLE])
             self._current[node], self._created[node] = {NO_ROLE: name}, [name]
         await gather_all(map(self._write_files, self.nodes))
@@ -203,21 +188,13 @@ class ComposeEnvironment(PodEnvironment):
 
     def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
         """Add a service with that name to the model, for a new container of the node. Return the container's name."""
-        agent, service = self._agent_container(node), copy.deepcopy(self._templates[node])
-        service.get("deploy", {}).pop("restart_policy", None)  # see `restart_exited`
-        service.update(container_name=f"{agent}-{suffix}", image=self._image(node), restart="no")
-        service["volumes_from"] = [*service.get("volumes_from", ()), f"container:{agent}"]
+        agent, image = self._agent_container(node), self._image_details[self._image(node)]
         variables = self._system.described("variables", *self._adapter_arguments(node))
-        service["environment"] = {**service.get("environment", {}), **variables}
-        service["command"] = command or service.get("command")
-        if (launcher := self._find_launcher(node)) is not None:
-            if service.get("entrypoint") is None:  # the engine ignores the image's command if it gets an entry point
-                image = self._image_settings[self._image(node)]
-                service.update(entrypoint=image.get("Entrypoint"), command=service["command"] or image.get("Cmd"))
-            service.update(entrypoint=[launcher, *(service["entrypoint"] or ())], pid=f"container:{agent}")
-        self._model["services"][name] = service
-        self._unstarted[service["container_name"]] = name
-        return str(service["container_name"])
+        service = describe_service(self._templates[node], image, self._labels)
+        service = describe_node(service, image, agent, self._find_launcher(node), command, variables)
+        container = f"{agent}-{suffix}"
+        self._model["services"][name], self._unstarted[container] = {**service, "container_name": container}, name
+        return container
 
     async def _create_node_container(
         self, node: Node, suffix: str, command: list[str], is_command: bool = False
@@ -292,7 +269,7 @@ class ComposeEnvironment(PodEnvironment):
             await super().start(node)
 
     async def restart_exited(self, is_startup: bool = False) -> bool:
-        """Apply the nodes' restart policies. The engine would do that at any time, also in the middle of a fault."""
+        """Apply the nodes' restart policies, with delays that grow as the engine's do."""
         is_restarting = False
         for node in [node for node in self.nodes if node in self._started]:
             state = await self._inspect(node)
@@ -408,10 +385,3 @@ class ComposeEnvironment(PodEnvironment):
         kill = partial(kill_commands, agent=self._agent_container(self.nodes[0]), mark=mark)
         with suppress(EnvironmentFailure):  # the teardown removes its container
             await self._call_container("kill a client", self._helpers[service], kill)
-
-
-def _replace_cpus(service: Model) -> Model:
-    """Return the service with its limit of CPUs as a quota, or else the engine would refuse the fault `slow`."""
-    limits = service.get("deploy", {}).get("resources", {}).get("limits", {})
-    cpus = max(float(settings.pop("cpus", 0)) for settings in (service, limits))
-    return {**service, "cpu_quota": int(cpus * resources.PERIOD_US)} if cpus else service

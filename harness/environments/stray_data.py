@@ -41,21 +41,22 @@ class StrayDataSearch:
     ) -> None:
         self._call, self._list_paths, self._logs, self._private = call, list_paths, logs, private
         self._watched: set[str] = set()
+        self._volumes: dict[str, list[str]] = {}
         self.home = "node.data"
         """Where data belongs, as the user knows it."""
 
-    def add_volumes(self, directories: Iterable[str]) -> None:
-        """Leave out these directories, at which nodes see `node.data`."""
-        self._logs, self.home = [*self._logs, *directories], "a volume that only one node uses"
+    def add_volumes(self, node: str, directories: Iterable[str]) -> None:
+        """Leave out these directories, at which the node sees `node.data`."""
+        self._volumes[node], self.home = list(directories), "a volume of the node"
 
     async def mark(self, node: str) -> None:
         """Begin a period in which the running node serves updates."""
-        named = sorted(self._list_paths(node))
-        await self._call(node, "mark", {"named": named, "private": self._private, "logs": list(self._logs)})
+        named, ignored = sorted(self._list_paths(node)), [*self._logs, *self._volumes.get(node, ())]
+        await self._call(node, "mark", {"named": named, "private": self._private, "logs": ignored})
 
-    async def watch(self, node: str) -> bool:
+    async def watch(self, node: str, is_up: bool = False) -> bool:
         """End that period, before the node restarts. Return whether it has changed any file that could be data."""
-        if has_changes := bool(await self._call(node, "watch", {})):
+        if has_changes := bool(await self._call(node, "watch", {"is_up": True} if is_up else {})):
             self._watched.add(node)
         return has_changes
 

@@ -277,7 +277,7 @@ async def check_data(fixture: Fixture) -> str:
     if environment.is_simulated:
         await check_data_directory(fixture)
     for node in environment.nodes:
-        if await search.watch(node):
+        if await search.watch(node, is_up=True):
             _require_capability(fixture, Capability.KILL)
             await _restart_and_read(fixture, search, node)
         if (files := await search.find()) is not None:
