@@ -19,6 +19,7 @@ from splitbrain.harness.replay.trust import with_sensitive_settings
 from splitbrain.harness.systems.client import ClientCommand
 from splitbrain.harness.systems.client_pool import ClientPool
 from splitbrain.harness.systems.support import find_client_command
+from splitbrain.harness.workloads import WORKLOADS
 from support import ROOT
 from support.leftovers import pids_of
 from support.local_commands import run_command, run_test
@@ -288,3 +289,49 @@ def test_a_client_that_stops_answering_is_no_failure_to_recover(tmp_path):
     (tmp_path / "idle.py").write_text(ADAPTER + command)
     results = run_test(tmp_path, "idle.py", "--nemesis none --time-limit 3 --recovery-timeout 2")
     assert results["checks"]["recovery"]["verdict"] == results["verdict"] == "unknown"
+
+
+EVERY_OPERATION = """
+import fcntl, json, os, sys
+from splitbrain.harness.systems.builtin.cas_objects import KEYED_TRANSITIONS, TRANSITIONS
+
+def transact(state, steps):
+    results = []
+    for action, key, value in steps:
+        if action != "r":
+            state[str(key)] = [*state.get(str(key), []), value] if action == "append" else value
+        results.append([action, key, state.get(str(key)) if action == "r" else value])
+    return results
+
+def perform(state, f, args):
+    if f == "transact":
+        return transact(state, *args)
+    registers = {
+        "read": lambda held: (held, held),
+        "write": lambda held, new: (new, None),
+        "cas": lambda held, old, new: (new if held == old else held, held == old),
+    }
+    key = str(args.pop(0)) if f in (*KEYED_TRANSITIONS, *registers) else ""
+    state[key], result = {**TRANSITIONS, **registers}[f](state.get(key), *args)
+    return result
+
+print(json.dumps({"type": "ready", "operations": [*TRANSITIONS, "read", "write", "cas", "transact"]}), flush=True)
+for request in map(json.loads, sys.stdin):
+    with open("state.json", "a+") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        file.seek(0)
+        state = json.loads(file.read() or "{}")
+        value = perform(state, request["f"], request["args"])
+        file.truncate(0)
+        json.dump(state, file)
+    print(json.dumps({"id": request["id"], "type": "ok", "value": value}), flush=True)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_every_workload_runs_through_a_process(tmp_path, workload):
+    (tmp_path / "client.py").write_text(EVERY_OPERATION)
+    (tmp_path / "idle.py").write_text(f"{ADAPTER}    client_command = {[sys.executable, 'client.py']}\n")
+    results = run_test(tmp_path, "idle.py", f"--workload {workload} --nemesis none --time-limit 1 --rate 1000")
+    assert (results["verdict"], results["operations"]["info"]) == ("valid", 0), results["reason"]
