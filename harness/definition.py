@@ -76,6 +76,7 @@ def define(
     system, nodes = SYSTEMS.find(test_options.system), _select_nodes(test_options, given)
     offered = ask_client(system, test_options.client, say)
     workload = select_workload(system, test_options.workload, offered)
+    knows_leadership = declares(system, "has_leader") or declares(system, "status")
     is_eventual = system.promised_consistency == EVENTUAL and WORKLOADS.find(workload).can_be_eventual
     test = Test(
         environment=test_options.env,
@@ -93,7 +94,7 @@ def define(
         seed=seed,
         writers=MIN_WRITERS,
         consistency="eventual" if is_eventual else UNSET,
-        client_reports_leader=("status" in (offered or ()) and not declares(system, "has_leader")) or UNSET,
+        client_reports_leader=("status" in (offered or ()) and not knows_leadership) or UNSET,
         **{name: values[name] for name in Settings.__struct_fields__},
         **{name: values[name] for name in options.OPTIONAL_SETTINGS if not options.is_omitted(name, values[name])},
     )

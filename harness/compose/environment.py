@@ -81,7 +81,7 @@ class ComposeEnvironment(PodEnvironment):
         self._helpers: dict[str, str] = {}
         """The container of each helper service."""
         self._failed_helpers: set[str] = set()
-        pool = self._system.client_processes
+        pool = self._system.client_process_pool
         self._client_service = pool.command.service if pool else None
         if pool is not None and self._client_service is not None:
             pool.plan_launch = partial(self._plan_client, self._client_service, pool.command.words)
@@ -135,8 +135,8 @@ class ComposeEnvironment(PodEnvironment):
                     f"the nodes did not start within {self._system.startup_timeout_s:g} s: {wait}; {hint}"
                 )
             await self.sleep(_POLL_S)
-        if self._system.client_processes is not None and self._client_service is None:
-            self.spawn(self._watch_published_ports(self._system.client_processes))
+        if self._system.client_process_pool is not None and self._client_service is None:
+            self.spawn(self._watch_published_ports(self._system.client_process_pool))
 
     async def _prepare_storage(self) -> Storage:
         """Replace the mounts of the model, and create the directories and copies that the new ones show."""

@@ -328,7 +328,7 @@ class Session:
 
     async def _close_client_processes(self) -> str | None:
         """Stop the client processes, if there are any. Return why their replies cannot be trusted, if that is so."""
-        if (pool := self.system.client_processes) is None:
+        if (pool := self.system.client_process_pool) is None:
             return None
         observations = self.observations
         if pool.last_failure and observations.unserved and not observations.unrecovered:
@@ -601,7 +601,7 @@ class Session:
         carry_out = self._workload.carry_out if self.test.operations is None else self._execute_scripted
         return Worker(
             lambda: self.environment.create_client(
-                (self.system.client_processes or self.system).open_client, node, limit_s
+                (self.system.client_process_pool or self.system).open_client, node, limit_s
             ),
             carry_out,
             lambda: self.environment.address_changes,

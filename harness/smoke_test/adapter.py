@@ -56,7 +56,7 @@ class DiagnosedClient:
 
     def __init__(self, system: System, connections: Connections, node: Node, timeout_s: float) -> None:
         self._system = system
-        self._client: Client = (system.client_processes or system).open_client(connections, node, timeout_s)
+        self._client: Client = (system.client_process_pool or system).open_client(connections, node, timeout_s)
 
     async def open(self) -> None:
         with _attach_cause(self._system):

@@ -164,7 +164,7 @@ async def check_close(fixture: Fixture) -> str:
     Raises `NotApplicable` for a built-in client, or one without `close`.
     """
     system, environment = fixture.system, fixture.environment
-    if system.client_processes is not None:
+    if system.client_process_pool is not None:
         raise NotApplicable("the client is a process, which is killed unless it exits at the end of its input")
     if type(system).open_client is not System.open_client:
         raise NotApplicable("the system uses a built-in client")

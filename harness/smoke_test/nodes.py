@@ -121,7 +121,7 @@ async def _diagnose_startup(fixture: Fixture) -> _Diagnosis | None:
 async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None:
     """Return the node's status, a message if the `status` method is faulty, or None if the node is not ready."""
     environment, system = fixture.environment, fixture.system
-    is_up_to_client = system.client_processes is not None and type(system).status is System.status
+    is_up_to_client = system.client_process_pool is not None and type(system).status is System.status
     if is_up_to_client or type(system).ask_status is not System.ask_status:  # the `status` method is not used
         return (await fixture.cluster.statuses([node])).get(node)
     return await environment.call_adapter(query_status, system, environment, node)

@@ -228,7 +228,7 @@ class Cluster(msgspec.Struct):
         hint = (
             f"`status` timed out on {nodes} (the limit is {limit_s:g} s, set by {describe_setting('status_timeout')})"
         )
-        pool = self.system.client_processes
+        pool = self.system.client_process_pool
         problems = (
             [f"the client's `status` of {node} {text}" for node, text in pool.status_problems.items()] if pool else []
         )

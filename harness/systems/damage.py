@@ -44,7 +44,7 @@ class DamagedNodes:
     def unverified_nodes(self) -> frozenset[Node]:
         system = type(self._system)
         is_blind = system.status is System.status and system.ask_status is System.ask_status
-        is_told = self._system.client_processes is not None and self._system.has_leader
+        is_told = self._system.client_process_pool is not None and self._system.has_leader
         return frozenset(self._targets if is_blind and not is_told else ())
 
     def restart(self, node: Node, is_empty: bool) -> None:

@@ -56,11 +56,12 @@ def find_client_command(system: type[System], option: str | None = None) -> Clie
     """Return the command of the clients: that of `--client`, or else the adapter's. None if they are Python objects."""
     if option:
         return ClientCommand(split_command(option))
-    owner = next(cls for cls in system.__mro__ if vars(cls).keys() & {"client", "open_client", "client_command"})
-    if vars(owner).keys() & {"client", "open_client"}:  # an older adapter may use the third name for something else
+    adapters = [cls for cls in system.__mro__ if not cls.__module__.startswith("splitbrain.")]
+    if any(vars(cls).keys() & {"client", "open_client"} for cls in adapters):  # that method may use `client_command`
         return None
-    command: object = owner.client_command  # type: ignore[attr-defined]  # see above
-    if isinstance(command, str | list | tuple):
+    owner = next(cls for cls in system.__mro__ if "client_command" in vars(cls))
+    command: object = vars(owner)["client_command"]
+    if command and isinstance(command, str | list | tuple):
         return ClientCommand(split_command(command), str(Path(getfile(owner)).absolute().parent))
     return command if isinstance(command, ClientCommand) else None
 

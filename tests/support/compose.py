@@ -22,16 +22,20 @@ from support.leftovers import on_engine, things_labelled
 SPLITBRAIN = [sys.executable, "-m", "splitbrain"]
 
 
+def _skip_outside_ci(reason):
+    (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
+
+
 def require_compose():
     try:
         return find_program()
     except UsageError as error:
-        pytest.skip(str(error))
+        _skip_outside_ci(str(error))
 
 
 def require_program(name):
     if shutil.which(name) is None:
-        pytest.skip(f"{name} is not installed")
+        _skip_outside_ci(f"{name} is not installed")
 
 
 def build_example(directory):

@@ -75,6 +75,11 @@ def test_a_lost_write_of_the_example_is_found_replayed_and_exported(example):
     assert "invalid: not linearizable" in done.stdout
 
 
+def test_exploration_crashes_a_node_in_its_first_start(example):
+    results = run_for_results(example, *EXAMPLE, "--nemesis", "explore:points-first-start", "--time-limit", 1)
+    assert (results["verdict"], any(fault.get("point") for fault in results["faults"])) == ("valid", True), results
+
+
 def test_the_example_passes_the_smoke_test(example):
     done = run(example, "try", *EXAMPLE)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -16,6 +16,7 @@ from splitbrain.harness.definition import define, select_workload
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.replay.trust import with_sensitive_settings
+from splitbrain.harness.systems.builtin.etcd import Etcd
 from splitbrain.harness.systems.client import ClientCommand
 from splitbrain.harness.systems.client_pool import ClientPool
 from splitbrain.harness.systems.support import find_client_command
@@ -223,13 +224,19 @@ def test_a_wrong_status_can_be_explained(body):
     }
 
 
-def test_the_nearest_definition_of_a_client_applies():
+def test_an_adapter_with_a_python_client_keeps_it_unless_the_option_is_given():
     class Python(Open):
-        def client_command(self, node): ...
         def client(self, node, nodes): ...
 
+    class Older(Python):
+        client_command = ("./shim",)
+
+    class Built(Etcd):
+        client_command = ("./client",)
+
     assert find_client_command(Declared) == ClientCommand(("./client", "--fast"), str(ROOT / "tests/harness/systems"))
-    assert find_client_command(Python) is None
+    assert [find_client_command(system) for system in (Python, Older, Etcd)] == [None] * 3
+    assert find_client_command(Built).words == ("./client",)
     assert find_client_command(Python, "java 'My Client'") == ClientCommand(("java", "My Client"))
 
 
