@@ -40,8 +40,8 @@ def find_volume(client: DockerClient, agent: str) -> str:
 
 def list_services(client: DockerClient, run: str) -> dict[str, str]:
     """Return the id of one container of each service."""
-    found = client.api.containers(all=True, filters={"label": f"com.docker.compose.project={run}"})
-    return {container["Labels"]["com.docker.compose.service"]: container["Id"] for container in found}
+    services = client.api.containers(all=True, filters={"label": f"com.docker.compose.project={run}"})
+    return {container["Labels"]["com.docker.compose.service"]: container["Id"] for container in services}
 
 
 def run_in_container(client: DockerClient, name: str, command: Sequence[str]) -> None:

@@ -183,8 +183,8 @@ class ComposeEnvironment(PodEnvironment):
             self._current[node], self._created[node] = {NO_ROLE: name}, [name]
         await gather_all(map(self._write_files, self.nodes))
         await self._call_compose("up", "--no-start")
-        found = await self._engine.call("list the services", partial(calls.list_services, run=self._run_name))
-        self._helpers = {name: container for name, container in found.items() if name not in self.nodes}
+        created = await self._engine.call("list the services", partial(calls.list_services, run=self._run_name))
+        self._helpers = {name: container for name, container in created.items() if name not in self.nodes}
 
     def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
         """Add a service with that name to the model, for a new container of the node. Return the container's name."""

@@ -16,7 +16,7 @@ from pathlib import Path
 from splitbrain.harness.compose.program import Model
 
 _CONFIGURATION = r"^/etc/|conf|cert|secret|tls|ssl"
-"""A directory that is mounted at such a path is not taken for data."""
+"""A directory that is mounted at such a path is not treated as data."""
 _INPUT_SUFFIXES = (".sh", ".py", ".js", ".jar", ".conf", ".cfg", ".ini", ".properties", ".toml", ".yaml", ".yml")
 """Nor is one with such a file, or an executable, that the service's command names."""
 
@@ -27,7 +27,7 @@ class Storage:
 
     - `roots` has the path of each node's `node.data` on the engine's machine, and `copy_root` that of the copies.
     - `declared` has each service's directories for data that the file need not mount, such as its image's volumes.
-    - `copied` has the bind-mounted directories that must not be taken for data.
+    - `copied` has the bind-mounted directories that must not be treated as data.
     """
 
     model: Model

@@ -39,9 +39,9 @@ def list_connections(pids: Iterable[int], ports: Collection[int]) -> list[tuple[
                         socket.inet_ntoa(struct.pack("=L", int(address[-8:], 16))),
                         int(port, 16),
                     )
-    found = []
+    connections = []
     for pid in [pid for root in pids for pid in (root, *(child.pid for child in descendants(root)))] if peers else ():
         with suppress(OSError):  # the process or the descriptor is gone
             targets = [os.readlink(entry.path) for entry in os.scandir(f"/proc/{pid}/fd")]
-            found += [peers[target] for target in targets if target in peers]
-    return found
+            connections += [peers[target] for target in targets if target in peers]
+    return connections

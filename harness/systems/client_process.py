@@ -1,7 +1,7 @@
 """A client in any language: a process that answers each line of JSON with another. docs/clients.md has the protocol.
 
 The process is not trusted to follow it. Only a well-formed reply to the current request is an outcome. After anything
-else the operation is indeterminate, and the process is killed, so that no late reply is taken for that of another.
+else the operation is indeterminate, and the process is killed, so that a late reply cannot answer another request.
 """
 
 from __future__ import annotations
