@@ -14,7 +14,7 @@ from pathlib import Path
 from .. import layer_rpc
 from .daemon import CONTROL_SOCKET, EXECUTABLE, EXECUTABLES
 
-_MIN_KERNEL = (5, 8)
+_MIN_KERNEL = (5, 9)
 """Since then, a listener learns that its processes have ended."""
 _MIN_KERNEL_WITH_CLOCK = (5, 14)
 """Since then, a reported call can return a descriptor."""

@@ -27,7 +27,7 @@ def test_a_machine_that_works_has_no_obstacle_and_keeps_no_file(tmp_path, tmp_pa
         (True, "aarch64", "6.1.0", "clock faults need x86-64, and this machine is aarch64"),
         (False, "riscv64", "6.1.0", "disk faults need x86-64 or arm64, and this machine is riscv64"),
         (True, "x86_64", "5.10.0-3", "clock faults need Linux 5.14 or later, and this machine runs 5.10.0-3"),
-        (False, "aarch64", "5.4.0", "disk faults need Linux 5.8 or later, and this machine runs 5.4.0"),
+        (False, "aarch64", "5.8.18", "disk faults need Linux 5.9 or later, and this machine runs 5.8.18"),
     ],
 )
 def test_an_unsupported_machine_is_named(monkeypatch, with_clock, machine, release, obstacle):
