@@ -87,18 +87,19 @@ def doctor_command(
         Terminal(as_json).document({"environments": reasons, "checks": findings, "no_layers": no_layers})
         return
     terminal = Terminal()
+    programs = next(finding for finding in findings if finding.name == _PROGRAM_SIMULATOR)
+    obstacles = {**reasons, "sim, for Python programs": None if programs.present else programs.found}
+    terminal.lines(f"{name}: yes" for name, reason in obstacles.items() if not reason)
+    terminal.lines([f"splitbrain run --env auto uses {choose('auto')[0]}", ""])
     rows = [
-        ("yes" if finding.present else "no", finding.name, finding.found, finding.needed_for) for finding in findings
+        ("yes" if finding.present else "no", finding.name, finding.found, finding.needed_for)
+        for finding in sorted(findings, key=lambda finding: not finding.present)
     ]
     titles = ("", "what", "found", "needed for")
     terminal.table(titles, rows, colours={"yes": "green", "no": "yellow"}, piped_width=_PIPED_WIDTH)
-    terminal.lines(f"to install {finding.name}: {finding.remedy}" for finding in findings if not finding.present)
-    terminal.lines(f"{name}: {f'no: {reason}' if reason else 'yes'}" for name, reason in reasons.items())
-    programs = next(finding for finding in findings if finding.name == _PROGRAM_SIMULATOR)
-    terminal.lines([f"sim, for Python programs: {'yes' if programs.present else f'no: {programs.found}'}"])
+    terminal.lines(["", *(f"{name}: no: {reason}" for name, reason in obstacles.items() if reason)])
     terminal.lines(f"--nemesis disk or clock with --env {name}: {reason}" for name, reason in no_layers.items())
-    selected, _ = choose("auto")
-    terminal.lines([f"splitbrain run --env auto uses {selected}"])
+    terminal.lines(f"to install {finding.name}: {finding.remedy}" for finding in findings if not finding.present)
 
 
 def _diagnose(check: Requirement) -> Diagnosis:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -62,3 +63,11 @@ def test_it_says_why_programs_cannot_be_simulated(monkeypatch, target, replaceme
     assert not diagnosis.present
     assert found in diagnosis.found
     assert remedy in diagnosis.remedy
+
+
+def test_what_works_comes_first(no_engine: None, capsys: pytest.CaptureFixture[str]) -> None:
+    doctor_command()
+    answers = re.findall(r"(?m)^(?:[\w, ]+: )?(yes|no)\b", output := capsys.readouterr().out)
+    assert "no" in answers
+    assert answers == sorted(answers, reverse=True)
+    assert output.index("sim: yes") < output.index("Python  ") < output.index("to install")
