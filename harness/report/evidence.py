@@ -50,7 +50,20 @@ def _describe_clock_reads(record: object) -> str | None:
     return None if reads is None else f"{reads.wall:,} wall and {reads.monotonic:,} monotonic"
 
 
+def _describe_process(record: object) -> str | None:
+    return f"(pid {record})" if type(record) is int else None
+
+
+_PROCESS_RECORDS = {
+    "killed": ("kill", "disk"),
+    "stopped": ("shutdown", "pause", "events"),
+    "started": ("kill", "shutdown", "restart", "upgrade"),
+    "ended": ("membership",),
+}
+"""The measurements whose records are process ids, and the faults that make them."""
+
 _DESCRIBE_RECORD: Mapping[tuple[str, str], Callable[[object], str | None]] = {
+    **{(fault, name): _describe_process for name, faults in _PROCESS_RECORDS.items() for fault in faults},
     ("disk", "lost"): _describe_loss,
     ("disk", "corrupted"): _describe_corruption,
     ("clock", "reads"): _describe_clock_reads,

@@ -104,3 +104,19 @@ def test_corruption_and_clock_reads_are_put_into_words():
     assert describe_evidence(fault_with(corrupt)) == "corrupted n1 wal/0.wal at offset 77; misread n1 1"
     clock = {"off_ms": {"n1": 3600000.2}, "rate": {}, "reads": {"n1": {"wall": 10, "monotonic": 2000}}}
     assert describe_evidence(fault_with(clock, "clock")) == "off_ms n1 3600000; reads n1 10 wall and 2,000 monotonic"
+
+
+@pytest.mark.parametrize(
+    ("fault", "measure"),
+    [
+        ("kill", "killed"),
+        ("pause", "stopped"),
+        ("shutdown", "stopped"),
+        ("restart", "started"),
+        ("membership", "ended"),
+    ],
+)
+def test_a_process_id_is_called_one(fault, measure):
+    assert describe_evidence(fault_with({measure: {"n1": 61}}, fault)) == f"{measure} n1 (pid 61)"
+    assert "pid" not in describe_evidence(fault_with({measure: {"n1": 61}}, "mine"))
+    assert "pid" not in describe_evidence(fault_with({measure: {"n1": True}}, fault))
