@@ -99,6 +99,7 @@ def render_run_page(content: PageText, data: PageData) -> str:
         commands=content.commands,
         main=Template(read_asset("page/charts.html")).substitute(
             evidence=content.original + content.evidence + content.timeline + content.diagram,
+            client="worker" if data.workers else "process",  # as timeline.js labels the rows
             jump=jump if data.window else "",
             counterexample_legend=legend if data.window else "",
             charts="".join(map(_render_chart, charts)),

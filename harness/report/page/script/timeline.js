@@ -1,4 +1,4 @@
-// Every operation as a bar, in rows by process or by key. The status is legible without colour: ok is a full bar, fail
+// Every operation as a bar, in rows by client or by key. The status is legible without colour: ok is a full bar, fail
 // is a low bar, and info is hollow and extends to the right. Only the visible rows are drawn.
 
 const ROW = 18, MAX_HEIGHT = 460;

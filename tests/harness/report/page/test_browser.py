@@ -84,6 +84,16 @@ def test_search_counts_what_matches(opened: Opened) -> None:
     assert opened.page.inner_text("#found").startswith(f"{wanted} of ")
 
 
+def test_rows_have_the_name_that_the_selector_gives_them(browser: Browser, opened: Opened, tmp_path: Path) -> None:
+    (tmp_path / "h.csv").write_text("process,f,value,start,end\n0,write,1,0,1\n1,read,1,2,3\n")
+    (tmp_path / "h.html").write_text(build_report(tmp_path / "h.csv").render_html())
+    of_file = Opened(browser, tmp_path / "h.html")
+    for page, unit in (opened.page, "worker"), (of_file.page, "process"):
+        assert page.inner_text("#rows option:checked") == f"by {unit}"
+        assert {name.split()[0] for name in page.evaluate("rows.names")} == {unit}
+    of_file.close()
+
+
 def test_keys_zoom_pan_and_name_the_next_operation(opened: Opened) -> None:
     length = "axis.end - axis.begin"
     whole = opened.page.evaluate(length)
