@@ -168,6 +168,7 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
     - `order` is a longest partial linearization of `window` that `blocked` cannot follow; empty if operations are left
       out or none was found.
     - `cycle` lists values each of which would have to precede the next.
+    - `writers` are operations outside of `window` that wrote its values, and that `cycle` cites.
     """
 
     rule: str
@@ -184,6 +185,7 @@ class Counterexample(msgspec.Struct, frozen=True, kw_only=True, tag="counterexam
     state_count: int = 0
     order: Sequence[Step] = ()
     cycle: Sequence[Precedence] = ()
+    writers: Sequence[WindowOperation] = ()
 
     def __post_init__(self) -> None:
         if not all(0 <= step.operation < len(self.window) for step in self.order):

@@ -4,6 +4,7 @@ Events are spaced evenly, since only their order matters; the times are written 
 variables, so that a page can override them.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from html import escape as escape_markup
 from typing import NamedTuple
@@ -16,12 +17,15 @@ from splitbrain.checkers.violation import Counterexample, WindowOperation
 
 WIDTH, LEFT, RIGHT = 1060, 96, 24
 ROW_HEIGHT, BAR_HEIGHT, CHARACTER_WIDTH = 62, 24, 7.6
+FAULT_ROW_HEIGHT, FAULT_HEIGHT, MAX_FAULTS = 32, 8, 20
 STYLE = """
 .violation text { font: 14px system-ui, sans-serif; fill: var(--ink, #1c2733);
   paint-order: stroke; stroke: var(--paper, #fff); stroke-width: 4px }
 .violation .minor { font-size: 12px; fill: var(--faint, #5b6875) }
 .violation .bar { fill: var(--ok, #2f6db3) }
 .violation .blocked { fill: var(--bad, #c22f2f) }
+.violation .writer { fill: var(--faint, #5b6875) }
+.violation .fault { fill: var(--fail, #b35c00) }
 .violation .open { fill: none; stroke: var(--info, #7a4fb0); stroke-width: 2; stroke-dasharray: 5 3 }
 .violation .before { fill: none; stroke: var(--faint, #5b6875); stroke-width: 1.5 }
 .violation .tip { fill: var(--faint, #5b6875) }
@@ -42,6 +46,14 @@ class _Bar(msgspec.Struct, frozen=True):
     text: str
 
 
+class FaultSpan(NamedTuple):
+    """A fault, with its times in the unit of the history. `end` is infinite if it never ended."""
+
+    text: str
+    begin: float
+    end: float
+
+
 class Drawing(NamedTuple):
     """Part of an SVG document, `WIDTH` wide. Its style is in `STYLE`."""
 
@@ -49,10 +61,10 @@ class Drawing(NamedTuple):
     height: int
 
 
-def draw_counterexample(example: Counterexample) -> Drawing:
-    """Draw the operations as bars, and the partial linearization as numbered points on the bars."""
-    bars, processes = _lay_out_bars(example.window)
-    blocked = example.blocked.call_rank
+def draw_counterexample(example: Counterexample, faults: Sequence[FaultSpan] = ()) -> Drawing:
+    """Draw the operations as bars, the partial linearization as points on them, and the faults of that time below."""
+    bars, processes = _lay_out_bars([*example.window, *example.writers])
+    classes = {op.call_rank: "writer" for op in example.writers} | {example.blocked.call_rank: "blocked"}
     parts = [
         f'<text x="8" y="{ROW_HEIGHT * line + 44}">process {escape(name)}</text>' for line, name in processes.items()
     ]
@@ -60,11 +72,14 @@ def draw_counterexample(example: Counterexample) -> Drawing:
     if len(points) > 1:
         parts.append(f'<polyline class="order" points="{" ".join(f"{x:.0f},{y:.0f}" for x, y in points)}"/>')
     for bar in bars:
-        parts += _draw_bar(bar, is_blocked=bar.operation.call_rank == blocked)
-    if len(bars) == 2:
-        parts += _draw_precedence(*sorted(bars, key=lambda bar: bar.left))
+        parts += _draw_bar(bar, classes.get(bar.operation.call_rank, "bar"))
+    contradicting = [bar for bar in bars if classes.get(bar.operation.call_rank) != "writer"]
+    if len(contradicting) == 2:
+        parts += _draw_precedence(*sorted(contradicting, key=lambda bar: bar.left))
     parts += _draw_linearization_points(points, example)
-    return Drawing("\n".join(['<g class="violation">', *parts, "</g>"]), ROW_HEIGHT * (bars[-1].line + 1) + 16)
+    top = ROW_HEIGHT * (bars[-1].line + 1) + 16
+    below = _draw_faults(faults, bars, top)
+    return Drawing("\n".join(['<g class="violation">', *parts, below.svg, "</g>"]), top + below.height)
 
 
 def _lay_out_bars(window: Sequence[WindowOperation]) -> tuple[list[_Bar], dict[int, str]]:
@@ -92,15 +107,53 @@ def _lay_out_bars(window: Sequence[WindowOperation]) -> tuple[list[_Bar], dict[i
     return bars, processes
 
 
-def _draw_bar(bar: _Bar, is_blocked: bool) -> Iterator[str]:
+def _draw_bar(bar: _Bar, kind: str) -> Iterator[str]:
     """Yield the SVG elements of one operation: its bar, its label above and its time interval below."""
     top = ROW_HEIGHT * bar.line + 26
-    css_class = "blocked" if is_blocked else "bar" if bar.operation.return_rank is not None else "open"
+    is_blocked = kind == "blocked"
+    css_class = kind if is_blocked or bar.operation.return_rank is not None else "open"
     start = min(bar.left, WIDTH - RIGHT - CHARACTER_WIDTH * len(bar.text))
     width = bar.right - bar.left
     yield f'<rect class="{css_class}" x="{bar.left:.0f}" y="{top}" width="{width:.0f}" height="{BAR_HEIGHT}" rx="4"/>'
     yield f'<text x="{start:.0f}" y="{top - 8}" class="{"verdict" if is_blocked else ""}">{escape(bar.text)}</text>'
     yield f'<text x="{bar.left:.0f}" y="{top + BAR_HEIGHT + 14}" class="minor">{escape(bar.operation.when)}</text>'
+
+
+def _draw_faults(faults: Sequence[FaultSpan], bars: Sequence[_Bar], top: int) -> Drawing:
+    """Draw the faults between the first and the last event, with one row for all that have the same text."""
+    ends = [
+        end for bar in bars for end in ((bar.operation.call_time, bar.left), (bar.operation.return_time, bar.right))
+    ]
+    events = sorted((time, x) for time, x in ends if time is not None)
+    active = [fault for fault in faults if events and fault.begin <= events[-1][0] and events[0][0] <= fault.end]
+    if not active:
+        return Drawing("", 0)
+    parts = [f'<text x="8" y="{top + 28}">faults</text>']
+    rows: dict[str, int] = {}
+    for fault in active[:MAX_FAULTS]:
+        left, right = _locate_time(fault.begin, events), _locate_time(fault.end, events)
+        if fault.text not in rows:
+            rows[fault.text] = top + FAULT_ROW_HEIGHT * len(rows) + 20
+            start = min(left, WIDTH - RIGHT - CHARACTER_WIDTH * len(fault.text))
+            parts.append(f'<text class="minor" x="{start:.0f}" y="{rows[fault.text] - 5}">{escape(fault.text)}</text>')
+        y, width = rows[fault.text], max(right - left, 2)
+        parts.append(f'<rect class="fault" x="{left:.0f}" y="{y}" width="{width:.0f}" height="{FAULT_HEIGHT}"/>')
+    height = FAULT_ROW_HEIGHT * len(rows) + 8
+    if len(active) > MAX_FAULTS:
+        height += 20
+        parts.append(
+            f'<text class="minor" x="{LEFT}" y="{top + height - 8}">and {len(active) - MAX_FAULTS} more</text>'
+        )
+    return Drawing("\n".join(parts), height)
+
+
+def _locate_time(time: float, events: Sequence[tuple[float, float]]) -> float:
+    """Return the x of a time by interpolation between `events`, which are sorted pairs of time and x."""
+    if not events[0][0] < time <= events[-1][0]:
+        return LEFT if time <= events[0][0] else WIDTH - RIGHT
+    index = bisect_left(events, (time,))
+    (before, left), (after, right) = events[index - 1], events[index]
+    return left + (right - left) * (time - before) / (after - before)
 
 
 def _draw_precedence(first: _Bar, second: _Bar) -> Iterator[str]:

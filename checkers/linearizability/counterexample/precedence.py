@@ -114,17 +114,22 @@ def add_writers(example: Sequence[Operation], prefix: Sequence[Operation], model
     selected = {op.call_rank: op for op in example}
     waiting = [*example]
     while waiting:
-        op = waiting.pop()
-        values = {
-            value
-            for value in (_format_old_value(op) if _is_cas(op) else None, _format_new_value(op))
-            if value is not None
-        }
+        values = _format_values(waiting.pop())
         for other in prefix:
             if is_update(other) and other.call_rank not in selected and _format_new_value(other) in values:
                 selected[other.call_rank] = other
                 waiting.append(other)
     return [selected[rank] for rank in sorted(selected)]
+
+
+def find_cited_writers(example: Sequence[Operation], cycle: Sequence[Edge]) -> list[Operation]:
+    """Return the operations that the cycle cites, and that wrote a value of the counterexample without being in it."""
+    cited = {op.call_rank: op for edge in cycle for op in (edge.first, edge.second) if op is not None and is_update(op)}
+    if not cited:
+        return []
+    values = {value for op in example for value in _format_values(op)}
+    others = sorted(cited.keys() - {op.call_rank for op in example})
+    return [cited[rank] for rank in others if _format_new_value(cited[rank]) in values]
 
 
 def find_shortest_cycle(graph: "nx.DiGraph[str]") -> list[Edge]:
@@ -172,6 +177,11 @@ def _find_chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
         if chain:
             chains.append(chain)
     return chains
+
+
+def _format_values(operation: Operation) -> set[str]:
+    """Format the value that the operation leaves and, for a cas, the one that it replaced."""
+    return {_format_new_value(operation), *([_format_old_value(operation)] if _is_cas(operation) else [])}
 
 
 def _format_old_value(cas: Operation) -> str:

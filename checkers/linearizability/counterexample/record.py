@@ -15,8 +15,10 @@ from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.times import TimeFormatter
 from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.linearizability.counterexample.precedence import (
+    Edge,
     add_writers,
     build_value_graph,
+    find_cited_writers,
     find_shortest_cycle,
 )
 from splitbrain.checkers.models import ModelError
@@ -34,6 +36,7 @@ def serialize_violation(violation: Violation) -> Counterexample:
     rows, times = violation.rows, TimeFormatter(violation.window, violation.span)
     left_out = len(violation.window) - len(rows)
     rule, shape = find_violated_rule(violation)
+    cycle = _find_cycle(violation)
     return Counterexample(
         rule=rule,
         shape=shape,
@@ -48,7 +51,8 @@ def serialize_violation(violation: Violation) -> Counterexample:
         states=list(map(format_value, violation.states[:MAX_STATES])),
         state_count=len(violation.states),
         order=[] if left_out else _serialize_partial_order(violation, rows),
-        cycle=_serialize_cycle(violation),
+        cycle=[Precedence(edge.before, edge.after, str(edge)) for edge in cycle],
+        writers=[] if left_out else [serialize_operation(op, times) for op in find_cited_writers(rows, cycle)],
     )
 
 
@@ -91,11 +95,10 @@ def _serialize_partial_order(violation: Violation, rows: Sequence[Operation]) ->
     return [Step(row_of[step.operation.call_rank], format_value(step.state)) for step in steps]
 
 
-def _serialize_cycle(violation: Violation) -> list[Precedence]:
+def _find_cycle(violation: Violation) -> list[Edge]:
     """Return the cycle of values that would each have to precede the next, for registers of unique values."""
     graph = build_value_graph(add_writers(violation.window, violation.prefix, violation.judge), violation.judge)
-    edges = find_shortest_cycle(graph) if graph is not None else ()
-    return [Precedence(edge.before, edge.after, str(edge)) for edge in edges]
+    return find_shortest_cycle(graph) if graph is not None else []
 
 
 class LinearizedOperation(NamedTuple):

@@ -170,6 +170,10 @@ class TimeScale(NamedTuple):
         """Return a time of the history, or a rank if it has no times, in milliseconds."""
         return (time - self.start) / self.per_ms
 
+    def from_ms(self, ms: float) -> float:
+        """Return the time of the history that `to_ms` converts to `ms`."""
+        return self.start + ms * self.per_ms
+
     def to_ms_list(self, times: Iterable[float]) -> list[float]:
         """Convert many times at once, faster than calling `to_ms` for each."""
         start, per_ms = self.start, self.per_ms

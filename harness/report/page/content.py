@@ -52,6 +52,7 @@ from splitbrain.harness.report.page.failure import (
     describe_liveness_failure,
     describe_other_checks,
     describe_period,
+    place_faults,
     render_additional_violation,
     render_counterexample,
     render_failed_check,
@@ -390,7 +391,8 @@ def _render_evidence(
     sections = []
     if example is not None and data.window is not None:
         context = describe_period(data.window, data.faults, data.nodes)
-        sections.append(render_counterexample(example, [*context, *describe_other_checks(results)]))
+        faults = place_faults(data.faults, TimeScale.from_history(history))
+        sections.append(render_counterexample(example, [*context, *describe_other_checks(results)], faults))
     if results is None:
         return "".join(sections)
     drawn = results.checks.get("linearizable") if sections else None

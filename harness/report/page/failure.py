@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -10,14 +11,16 @@ from splitbrain.checkers.isolation import IsolationAnomaly
 from splitbrain.checkers.models import claims_linearizability
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.svg.cycle import render_cycle_svg
-from splitbrain.checkers.svg.timeline import STYLE, WIDTH, draw_counterexample
+from splitbrain.checkers.svg.timeline import STYLE, WIDTH, FaultSpan, draw_counterexample
 from splitbrain.checkers.violation import Counterexample, Precedence
+from splitbrain.harness.escape import short
 from splitbrain.harness.replay.timeline import TimelineEntry
 from splitbrain.harness.report.html import escape_html, render_table
 from splitbrain.harness.report.page.charts import FaultPeriod, NodeTimeline, Period, TimeScale
 from splitbrain.harness.stored_runs.run import SavedResults
 
 _MAX_FAULTS_SHOWN = 6
+_MAX_FAULT_LENGTH = 60
 
 _MAX_STEPS_SHOWN = 30
 _MAX_STATES_SHOWN = 5
@@ -68,7 +71,7 @@ def describe_liveness_failure(
         items.append(
             ContextItem("Leaders since then", escape_html(_format_leaders(Period(when_ms, None), nodes) or "none"))
         )
-    return [*items, ContextItem("Last faults", _render_faults(faults[-3:], with_times=True))]
+    return [*items, ContextItem("Last faults", _render_faults(faults[-3:]))]
 
 
 def _render_active_faults(period: Period, faults: Sequence[FaultPeriod]) -> str:
@@ -77,9 +80,7 @@ def _render_active_faults(period: Period, faults: Sequence[FaultPeriod]) -> str:
     earlier = [fault for fault in faults if fault.end_ms is not None and fault.end_ms < period.begin_ms]
     if active or not earlier:
         return _render_faults(active)
-    return (
-        f"none; the last was {_render_faults([max(earlier, key=lambda fault: fault.end_ms or 0.0)], with_times=True)}"
-    )
+    return f"none; the last was {_render_faults([max(earlier, key=lambda fault: fault.end_ms or 0.0)])}"
 
 
 def _format_leaders(period: Period, nodes: Iterable[NodeTimeline]) -> str:
@@ -90,25 +91,45 @@ def _format_leaders(period: Period, nodes: Iterable[NodeTimeline]) -> str:
     return ", ".join(dict.fromkeys(f"{name} in term {term}" if term else name for term, _, name in leaders))
 
 
-def _render_faults(faults: Sequence[FaultPeriod], with_times: bool = False) -> str:
-    """Render the first `_MAX_FAULTS_SHOWN` faults and the number of the others as HTML, or `none`."""
-    listed = []
+def _render_faults(faults: Sequence[FaultPeriod]) -> str:
+    """Render the first `_MAX_FAULTS_SHOWN` faults as HTML, or `none`. A repeated one is named once, with its times."""
+    times: dict[str, list[str]] = {}
     for fault in faults[:_MAX_FAULTS_SHOWN]:
-        times = f" ({_format_seconds(fault.begin_ms)} to {_format_seconds(fault.end_ms)})" if with_times else ""
-        listed.append(f"<strong>{escape_html(fault.request)}</strong> {escape_html(fault.target)}{times}")
+        name = f"<strong>{escape_html(fault.request)}</strong> {escape_html(fault.target)}"
+        times.setdefault(name, []).append(_format_period(fault))
+    listed = [f"{name} ({', '.join(periods)})" for name, periods in times.items()]
     more = f"; and {len(faults) - _MAX_FAULTS_SHOWN} more" if len(faults) > _MAX_FAULTS_SHOWN else ""
     return "; ".join(listed) + more if listed else "none"
+
+
+def _format_period(period: Period) -> str:
+    return f"{_format_seconds(period.begin_ms)} to {_format_seconds(period.end_ms)}"
 
 
 def _format_seconds(ms: float | None) -> str:
     return "the end" if ms is None else f"{ms / 1000:.1f} s"
 
 
-def render_counterexample(example: Counterexample | IsolationAnomaly, context: Sequence[ContextItem]) -> str:
+def place_faults(faults: Sequence[FaultPeriod], scale: TimeScale) -> list[FaultSpan]:
+    """Return the faults on the history's clock, for the drawing of a counterexample; none if it has no such clock."""
+    return [
+        FaultSpan(
+            short(f"{fault.request} {fault.target}", _MAX_FAULT_LENGTH),
+            scale.from_ms(fault.begin_ms),
+            math.inf if fault.end_ms is None else scale.from_ms(fault.end_ms),
+        )
+        for fault in faults
+        if scale.is_timed
+    ]
+
+
+def render_counterexample(
+    example: Counterexample | IsolationAnomaly, context: Sequence[ContextItem], faults: Sequence[FaultSpan] = ()
+) -> str:
     """Render a counterexample or an isolation anomaly. `context` describes the faults and leaders at that time."""
     if isinstance(example, IsolationAnomaly):
         return _render_anomaly(example, context)
-    drawing = draw_counterexample(example)
+    drawing = draw_counterexample(example, faults)
     view = f'viewBox="0 0 {WIDTH} {drawing.height}" role="img" aria-label="{escape_html(example.sentence)}"'
     key = "" if example.key is None else f" of key {escape_html(example.key)}"
     size = f"{example.size} of {example.operations} operations{key}"
@@ -117,6 +138,7 @@ def render_counterexample(example: Counterexample | IsolationAnomaly, context: S
         _render_context(context),
         _NOTATION,
         f'<style>{STYLE}</style><div class="wide" tabindex="0"><svg class="violation" {view}>{drawing.svg}</svg></div>',
+        _render_writers_note(example),
         _render_omission_note(example),
         _render_linearization(example) if claims_linearizability(example.model) else "",
         _render_possible_states(example),
@@ -189,6 +211,12 @@ def _render_context(context: Iterable[ContextItem]) -> str:
     return f'<dl class="scene">{"".join(f"<dt>{name}</dt><dd>{html}</dd>" for name, html in context)}</dl>'
 
 
+def _render_writers_note(example: Counterexample) -> str:
+    """Render a note on the operations that are drawn although the counterexample does not need them, if any."""
+    writers = "; ".join(escape_html(op.text) for op in example.writers)
+    return writers and f'<p class="note">Also drawn, to show where a value came from: {writers}.</p>'
+
+
 def _render_omission_note(example: Counterexample) -> str:
     """Render a note on how many operations the counterexample omits. Empty if it omits none."""
     if not example.left_out:
@@ -204,7 +232,7 @@ def _render_linearization(example: Counterexample) -> str:
         for step in order[:_MAX_STEPS_SHOWN]
     )
     more = f"<p>... and {len(order) - _MAX_STEPS_SHOWN} more</p>" if len(order) > _MAX_STEPS_SHOWN else ""
-    prefix = f'<p>Taken alone, these operations have this legal order:</p><ol class="order">{steps}</ol>{more}<p>Then '
+    prefix = f'<p>Taken alone, the counterexample has this legal order:</p><ol class="order">{steps}</ol>{more}<p>Then '
     blocked = escape_html(example.blocked.text)
     return f"{prefix if order else '<p>'}<strong>{blocked}</strong> cannot be placed.</p>"
 
@@ -216,7 +244,7 @@ def _render_possible_states(example: Counterexample) -> str:
         return ""
     more = f" and {example.state_count - len(shown)} more" if example.state_count > len(shown) else ""
     states = f"{escape_html(', '.join(shown))}{more}"
-    undrawn = example.operations - len(example.window)
+    undrawn = example.operations - len(example.window) - len(example.writers)
     if undrawn > 0:
         others = f"{undrawn:,} operations that are" if undrawn > 1 else "operation that is"
         return (

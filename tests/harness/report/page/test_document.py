@@ -50,6 +50,7 @@ def test_it_names_the_verdict_the_operations_and_the_faults_in_force(stale_read:
     assert "no single correct copy could have given these answers" in page
     assert "Counterexample: 2 of " in page
     assert re.search("Active faults</dt><dd><strong>(partition|pause|clock|kill)", page)
+    assert '<rect class="fault"' in page
     assert f"splitbrain replay {stale_read}" in page
     assert made.data.window is not None
     assert len(made.data.window.operations) == 2

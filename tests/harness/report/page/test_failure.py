@@ -15,9 +15,11 @@ from splitbrain.checkers import Operation, check
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.linearizability.counterexample.record import serialize_violation
 from splitbrain.checkers.models import ILLEGAL
+from splitbrain.checkers.svg.timeline import MAX_FAULTS
 from splitbrain.checkers.violation import Step, Violation
 from splitbrain.harness.report.html import escape_html
-from splitbrain.harness.report.page.failure import render_counterexample
+from splitbrain.harness.report.page.charts import FaultPeriod, Period, TimeScale
+from splitbrain.harness.report.page.failure import describe_period, place_faults, render_counterexample
 from support.fuzz import made
 
 
@@ -45,6 +47,10 @@ def assert_agreement(violation: Violation) -> None:
     order = [*operations, violation.blocked]
     assert not any(later.return_rank < earlier.call_rank for earlier, later in combinations(order, 2))
     assert not listed or violation.judge.step(state, violation.blocked) is ILLEGAL
+
+    # The only other bars are those of writes that the cycle cites.
+    assert len(list(picture.iter("rect"))) == len({op.call_rank for op in [*example.window, *example.writers]})
+    assert all(any(op.text in edge.why for edge in example.cycle) for op in example.writers)
 
     # States that the picture does not lead to are attributed to the operations that it does not have.
     if listed and "could have been" in section and format_value(state) not in example.states:
@@ -86,3 +92,51 @@ def test_a_stored_order_that_places_the_blocked_operation_is_not_shown() -> None
     assert example.order == [Step(1, "2")]
     section = render_counterexample(msgspec.structs.replace(example, order=[Step(0, "1")]), [])
     assert "leaves" not in section
+
+
+STALE_READ = [
+    Operation(f="write", process=0, value=1, call_time=10, return_time=20),
+    Operation(f="write", process=1, value=2, call_time=30, return_time=40),
+    Operation(f="read", process=2, result=1, call_time=80, return_time=90),
+]
+
+
+def kill(begin, end):
+    return FaultPeriod(begin, end, "kill:all", "n1, <n2>", "")
+
+
+def draw_stale_read(faults, is_timed=True):
+    """Return the left and right ends of the bars, by their class."""
+    example = serialize_violation(check(STALE_READ, "register").violation)
+    section = render_counterexample(example, [], place_faults(faults, TimeScale(0, 1, is_timed)))
+    bars = {}
+    for bar in ElementTree.fromstring(re.search("<svg.*</svg>", section, re.DOTALL)[0]).iter("rect"):
+        bars.setdefault(bar.get("class"), []).append((int(bar.get("x")), int(bar.get("x")) + int(bar.get("width"))))
+    return bars
+
+
+def test_the_write_of_a_stale_value_is_drawn_but_is_not_in_the_counterexample() -> None:
+    example = serialize_violation(check(STALE_READ, "register").violation)
+    assert ([op.process for op in example.window], [op.process for op in example.writers]) == ([1, 2], [0])
+    bars = draw_stale_read([])
+    assert bars.keys() == {"writer", "bar", "blocked"}
+    assert bars["writer"] < bars["bar"] < bars["blocked"]
+
+
+def test_faults_are_drawn_where_they_lie_between_the_operations() -> None:
+    bars = draw_stale_read([kill(1, 5), kill(35, 50), kill(60, 70), kill(85, None), kill(95, 99)])
+    (write,), (read,), (first, second, last) = bars["bar"], bars["blocked"], bars["fault"]
+    positions = [write[0], first[0], write[1], first[1], *second, read[0], last[0], read[1], last[1]]
+    assert positions == sorted(set(positions))
+
+
+def test_the_faults_of_a_drawing_are_bounded_and_need_times() -> None:
+    faults = [kill(50, 60)] * 1000
+    assert len(draw_stale_read(faults)["fault"]) == MAX_FAULTS
+    assert "fault" not in draw_stale_read(faults, is_timed=False)
+
+
+def test_a_repeated_fault_is_named_once_with_all_its_times() -> None:
+    (active,) = describe_period(Period(0, 9000), [kill(1000, 2000), kill(3500, 4000), kill(9500, None)], [])
+    assert active.html.count("kill:all") == 1
+    assert re.findall(r"\d\.\d", active.html) == ["1.0", "2.0", "3.5", "4.0"]
