@@ -36,6 +36,7 @@ nav:
   - Home: index.md
   - Tutorial: tutorial.md
   - How-to guides:
+      - Run a test: running.md
       - Test a Compose project: compose.md
       - Write a client in any language: clients.md
       - Test your own system: systems.md
@@ -71,6 +72,7 @@ nav:
           - Raft client: reference/raft-client.md
       - Models: models.md
       - History files: files.md
+      - Results of a run: results.md
       - Glossary: glossary.md
       - Benchmarks: benchmarks.md
       - Bugs found: bugs-found.md
@@ -82,5 +84,4 @@ nav:
       - Fault internals: fault-internals.md
       - Simulator internals: simulator-internals.md
       - The Raft service: raft.md
-      - The scoreboard: scoreboard.md
       - Contributing: contributing.md

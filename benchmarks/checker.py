@@ -4,7 +4,17 @@
 
 A CASE is the name of a case or of a family, as `--list` shows them. The figures are the elapsed seconds, CPU seconds
 and peak memory of the run with the least CPU time. The exit code is 1 if any checker gives a wrong verdict, or if
-splitbrain gives none. docs/benchmarks.md describes the method, and what a peer must read and print.
+splitbrain gives none. `--etcd` and `--kv` name `test_data/jepsen` and `test_data/kv` of Porcupine's repository.
+
+A peer is another checker, which is run as `COMMAND MODEL INITIAL FILE...`:
+
+- MODEL is the name of a built-in model, or `account` for account_model.py. INITIAL is the initial value as JSON;
+  `null` stands for the model's default.
+- A `.jsonl` file has one event per line, in order. An invocation without a completion is indeterminate. A failed `cas`
+  is an observation only if its `error` is `mismatch`. An `.edn` file has the same events in Jepsen's format. `.log`
+  and `.txt` files are Porcupine's etcd logs and key-value histories, unchanged.
+- It prints one line for each file, in order: `valid`, `invalid` or `unknown`. For a model or format that it lacks, it
+  prints only the line `unsupported`. Its exit code is ignored.
 """
 
 import argparse

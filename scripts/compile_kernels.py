@@ -7,6 +7,18 @@ SPLITBRAIN_COMPILE=never skips compiling.
 
 The C compiler can inline a function, or fold a constant, only within one module. So the definitions in an algorithm's
 source files are joined into one file, after declarations of their types and constants.
+
+When you write a kernel, follow these rules:
+
+- `@cython.ccall` marks a function that Python calls, `@cython.cfunc` marks a function that only kernels call, and
+  `@cython.cclass` marks a class that holds data, like a C struct. Nothing else in the file is compiled, but a kernel
+  may call the Python functions that its file imports.
+- Annotate arguments with the types of c_types.py. Cython infers the types of most local variables, but a variable that
+  holds the result of a comparison must be annotated as `Bool`.
+- Integer constants with upper-case names become C constants. Integer variables have 64 bits and wrap around, but an
+  integer literal has only 32 bits. So `1 << n` can overflow. Write `ONE << n` instead.
+- Keep every array index within bounds, and never use a negative one. Bounds checks are turned off in most of the
+  compiled search, so a wrong index corrupts memory. `make fuzz-kernels` finds such indexes.
 """
 
 import argparse

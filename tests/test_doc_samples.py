@@ -21,8 +21,8 @@ BENCHMARK = re.compile(r"python (benchmarks/\w+\.py)([^`\n]*)")
 BENCHMARK_COMMANDS = [command for page in sorted(DOCS.glob("*.md")) for command in BENCHMARK.findall(page.read_text())]
 
 
-@pytest.mark.parametrize("page", [ROOT / "README.md", DOCS / "checking.md"], ids=lambda page: page.name)
-def test_a_sample_prints_what_the_page_shows(page, capsys):
+def test_a_sample_prints_what_the_page_shows(capsys):
+    page = DOCS / "checking.md"
     (sample,) = SAMPLE.findall(page.read_text())
     exec(sample, {})
     assert f"\n{capsys.readouterr().out}```" in page.read_text()

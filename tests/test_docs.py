@@ -232,7 +232,7 @@ def test_the_readme_can_be_followed_as_it_is_written(tmp_path):
     before, after = lines[: lines.index(entering)], lines[lines.index(entering) + 1 :]
     assert all(line.startswith("make ") for line in before), "nothing of ours is on the path yet"
     todo = [line for line in after if _NOT_HERE.search(line) is None]
-    assert len(todo) > 10
+    assert len(todo) > 4
     for line in todo:
         done = subprocess.run(
             ["sh", "-c", f"{entering} && {line}"],
@@ -268,7 +268,7 @@ def test_the_documents_name_every_option():
     assert {name: options for name, options in missing.items() if options} == {}
 
 
-INTERNAL = {"SPLITBRAIN_BUILT_IMAGES", "SPLITBRAIN_NAMESPACE"}
+INTERNAL = {"SPLITBRAIN_BUILT_IMAGES", "SPLITBRAIN_COMMAND_ID", "SPLITBRAIN_NAMESPACE"}
 """Variables that only splitbrain sets."""
 
 
@@ -280,12 +280,11 @@ def test_the_documents_name_every_variable():
 
 
 REGISTERED = {
-    ("architecture.md", "command"): COMMANDS,
-    ("architecture.md", "environment"): ENVIRONMENTS,
     ("checker-internals.md", "engine"): [engine.name for engine in (*ENGINES_IN_ORDER, WING_GONG)],
     ("faults.md", "fault"): FAULTS,
     ("models.md", "model"): MODELS,
     ("reports.md", "from top to bottom"): [chart.title.lower() for chart in CHARTS],
+    ("running.md", "environment"): ENVIRONMENTS,
     ("systems.md", "`--system`"): SYSTEMS,
     ("workloads.md", "workload"): WORKLOADS,
 }

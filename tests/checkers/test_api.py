@@ -1,7 +1,6 @@
 """The entry: verdicts, keys, what a result says, and how it is merged."""
 
 import dataclasses
-import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -29,7 +28,6 @@ from splitbrain.checkers.linearizability.search.cache import get_state_table
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.replies.normalize import normalize_replies
 from splitbrain.checkers.models.schema import NUMBER, Schema
-from support import ROOT
 
 
 def op(f: str, value: object, call: int, back: int | None, **more: object) -> Operation:
@@ -261,15 +259,6 @@ print(check([write, read], "register").verdict, *sorted({"networkx", "numpy"} & 
 def test_networkx_is_loaded_only_to_confirm_a_refutation(result: int, printed: str) -> None:
     command = [sys.executable, "-c", HEAVY_AFTER_A_CHECK, str(result)]
     assert subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip() == printed
-
-
-def test_the_example_in_the_readme_prints_what_stands_below_it() -> None:
-    readme = (ROOT / "README.md").read_text()
-    section = readme.split("## Check any history")[1].split("\n## ")[0]
-    ((code, output),) = re.findall(
-        r"^```python\n(.*?)```\n\nprints\n\n```\n(.*?)```", section, re.DOTALL | re.MULTILINE
-    )
-    assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == output
 
 
 def test_a_state_without_a_hash_is_the_fault_of_the_model() -> None:

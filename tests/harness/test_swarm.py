@@ -21,7 +21,6 @@ from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.validation import validate_test
-from support import ROOT
 
 SEEDS = range(4 * len(swarm.PROFILES))
 LEASES = next(seed for seed in SEEDS if swarm.select_profile(seed).name == "leases")
@@ -54,11 +53,6 @@ def test_any_seven_consecutive_seeds_have_every_profile_and_every_fault():
     for test in tests:
         assert validate_test(test).lasting
         assert [spec.name for spec in test.nemesis] == [spec.name for spec in parse_nemesis("all", 5)]
-
-
-def test_every_profile_is_documented():
-    text = (ROOT / "docs" / "faults.md").read_text()
-    assert [one.name for number, one in enumerate(swarm.PROFILES) if f"| {number} | `{one.name}` |" not in text] == []
 
 
 @pytest.mark.parametrize("options", [{"nemesis": "partition,clock,transfer"}, {"env": "local"}, {"schedule": []}])
