@@ -18,6 +18,7 @@ WRITE_CONFLICT = 112
 class MongoDB(System):
     about = "a MongoDB replica set"
     workloads = ["cas-register", "register", "list-append"]
+    # `isolation` is only the level that `list-append` is checked against. MongoDB promises only snapshot isolation.
     settings = {"reads": ["strict", "weak"], "isolation": ["snapshot-isolation", "serializable"]}
     port = 27017
     has_leader = True

@@ -115,7 +115,7 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
         A single string is a shell command line. A list, or several arguments, is a program with its arguments.
 
         The command starts in the node's `directory`, with the environment variables from `System.variables`. `input` is
-        sent to its stdin.
+        sent to its stdin. With `--env attach`, the command starts in the container's working directory instead.
 
         If the command takes longer than `timeout_s`, it is killed and `subprocess.TimeoutExpired` is raised. If `check`
         is true, an exit status other than 0 raises `subprocess.CalledProcessError`.

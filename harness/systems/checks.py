@@ -56,8 +56,9 @@ class Check:
 
         - `history` has the operations of the clients.
         - `logs` maps each node's name to the text of its `node.log`.
-        - `nodes` has a `NodeLocation` for each node. You can use this list only if the cluster has recovered from the
-          faults. Otherwise, any use of the list, such as a loop over it, ends the check with an unknown verdict.
+        - `nodes` has a `NodeLocation` for each node, except damaged ones that have not recovered. You can use this list
+          only if the cluster has recovered from the faults. Otherwise, any use of the list, such as a loop over it,
+          ends the check with an unknown verdict.
         """
         raise UsageError(f"{type(self).__name__} has no method `check`")
 

@@ -7,4 +7,7 @@ and no process stays traced.
 
 The kernel still has the true time. So the daemon also answers system calls that ask for the time, and translates
 absolute deadlines, again whenever the clock is set.
+
+Linux's time namespaces can neither shift the wall clock nor step a clock while a program runs. Preloaded libraries,
+such as libfaketime, do not affect Go programs or statically linked programs.
 """

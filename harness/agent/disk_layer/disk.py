@@ -213,7 +213,8 @@ class VolatileDisk:
     def sync(self, inode: Inode, *, data_only: bool = False) -> None:
         """Do what a successful `fsync` does, or with `data_only` an `fdatasync`.
 
-        For a file, ext4 commits the journal only if that has a change of the file which the call has to save.
+        For a file, ext4 commits the journal only if that has a change of the file which the call has to save. Unlike
+        this model, it commits nothing after an overwrite too soon after the previous one to change the file's time.
         """
         self._flush_drive()
         is_changed = (inode.layout_changed_in if data_only else inode.changed_in) == self.journal.transaction

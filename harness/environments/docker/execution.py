@@ -3,7 +3,8 @@
 Such an image may have no shell and no tool that kills a process.
 
 The engine can start a command in a container, but cannot end it. So each command is marked with an environment
-variable, and a short-lived container that shares the process namespace kills the marked processes.
+variable, and a short-lived container that shares the process namespace kills the marked processes. A process escapes
+if it has both cleared its environment and detached from its parent, and then outlives even an `attach` run.
 """
 
 from __future__ import annotations

@@ -122,7 +122,8 @@ class LocalEnvironment(AgentEnvironment):
     def _prepare_directories(self) -> Path:
         """Create the nodes' directories, in a scratch directory if none was given. Return where nodes see them.
 
-        A program that switches to another user could not reach a directory below a private one, such as /root.
+        A program that switches to another user could not reach a directory below a private one, such as /root. If
+        `mounts.mount_aliases` finds no place for an alias, `--store` must name a directory that all users can reach.
         """
         if self._directory is None:
             self._scratch = ScratchDirectory(_PREFIX)

@@ -170,6 +170,9 @@ class Kill(TriggeredInjection, frozen=True, tag="kill"):
 class PowerLoss(Kill, frozen=True, tag="power"):
     """A power failure. With a `step`, it occurs before that fsync step, or after a short wait if the node never gets
     there.
+
+    On real nodes, only the writes between setting the disk and the kill can be lost. Earlier ones have already reached
+    the operating system.
     """
 
     step: Annotated[int, msgspec.Meta(ge=0)] = 0

@@ -153,7 +153,7 @@ class Launcher:
 
 
 class SharedCpu:
-    """Pins the calling thread, until `release`."""
+    """Pins the calling thread, until `release`. That avoids waking a process on another CPU at every step."""
 
     def __init__(self) -> None:
         self._allowed = os.sched_getaffinity(0)
