@@ -56,6 +56,7 @@ runs:
       with:
         path: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
         key: ${{ steps.cache.outputs.cache-primary-key }}
+    # If a plan needs another package, such as greenlet, install it in an earlier step, with the same version of Python.
     - shell: bash
       run: pip install "$(echo "$WHEEL_DIR"/*.whl)[docker,report]"
       env:

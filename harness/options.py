@@ -228,7 +228,10 @@ class OptionalSettings:
 
     fail_fast: Annotated[
         bool | UnsetType,
-        Option("Stop the workload at the first violation, then heal the faults, do the final reads and check as usual"),
+        Option(
+            "Stop the workload at the first violation, then heal the faults, do the final reads and check as usual. "
+            "It sees only wrong replies, crashes and, in the simulator, violated invariants"
+        ),
     ]
     drop_data: Annotated[
         bool | UnsetType, Option("Delete the nodes' data directories after the run; their logs are kept")

@@ -5,6 +5,10 @@ that varies by chance: keys, values, times, processes, log lines and paths. Two 
 two causes of stale reads, have the same signature. Baselines store signatures, so changing their text makes accepted
 failures look new.
 
+For locks, custom models, and isolation levels that ignore real time, signatures do not distinguish lost writes from
+stale reads. Before a lost write is accepted in a baseline, check whether the other nodes have the write: the final read
+may have gone to a replica that was behind.
+
 Earlier releases gave each failed check one signature, computed by different rules. Their baselines and artefacts are
 matched against this legacy signature.
 Up to version 0.1.0, results described a violation only in printed text, which this module parses. It never sees the

@@ -296,7 +296,8 @@ def gate_command(
     decide.
 
     To select a plan's newest campaign, give the plan's name or its file as CAMPAIGN. The command rejects a plan file
-    whose options or seeds differ from those that the campaign ran with.
+    whose options or seeds differ from those that the campaign ran with. The settings under [gate] come from that file
+    as it is now.
 
     To apply the gate as soon as a campaign ends, use `splitbrain campaign --gate`.
     """

@@ -25,8 +25,12 @@ def prune_command(
     command deletes the files of valid runs. If that is not enough, it deletes runs and campaigns with failures, oldest
     first, but only if the store would then fit within the budget. The newest campaign is never deleted.
 
+    Your own files are kept, except those that you put into a node's directory during its run. An unfinished run outside
+    a campaign counts as abandoned once it has written nothing for a day.
+
     To prune automatically, set the budget in the [store] table of a plan's TOML file. Every campaign started from that
-    plan then prunes the store before its first run and after its last.
+    plan then prunes the store before its first run and after its last. While a campaign runs, the disk needs room for
+    store.disk_mb plus keep.disk_mb, and more if many runs fail.
     """
     from splitbrain.harness.campaign.plan.load import load_plan
     from splitbrain.harness.campaign.prune.store import prune_store

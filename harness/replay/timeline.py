@@ -291,7 +291,10 @@ def _build_context_entries(run: Path, results: SavedResults, end_s: float) -> li
 
 
 def build_fault_entries(run: Path, results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
-    """Yield an entry for the start and the end of each fault, with the time until which the entry is relevant."""
+    """Yield an entry for the start and the end of each fault, with the time until which the entry is relevant.
+
+    The start is when the harness began to inject the fault: a node can still acknowledge a write just before it dies.
+    """
     for row in read_fault_rows(run, results):
         text = short(f"{row.fault}: {row.resolved}") + ("" if row.proved else " (no evidence)")
         yield TimelineEntry(row.begin, "fault", text), math.inf if row.end is None else row.end

@@ -1,6 +1,6 @@
 """An image of a run for mail and CI: latency, rate, and the operations of the counterexample, with faults shaded.
 
-Needs matplotlib, which comes with `splitbrain[report]`.
+Needs matplotlib, which comes with `splitbrain[report]`. It is fast enough for long histories, and needs no display.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each round looks for a failing candidate and reduces it, and then reduces the smallest failure so far. It gets more time
 and more seeds than the previous round. Other seeds matter because any edit shifts all later timing, and may lose the
-failure by chance.
+failure by chance. A failure that depends on a rare coincidence may not shrink at all.
 """
 
 from __future__ import annotations

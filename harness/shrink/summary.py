@@ -59,7 +59,10 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
 
     `minimal` means that, with this seed, no single fault can be removed. `notes` list what could not be reduced or
     confirmed. `original` is the path of the run or the artefact that was shrunk. Only a run that was shrunk on
-    real nodes has a `scenario`, a `measurement` and `wall_s`.
+    real nodes has a `scenario`, a `measurement` and `wall_s`. It is never `minimal`.
+
+    `signature`, `reason` and `timeline` say how the shrunk run failed. `run` is its directory, and `command` repeats
+    it. `ended` says why the search ended, and `runs` and `cpu_s` are what it took.
     """
 
     recorded_signature: Signature

@@ -53,7 +53,10 @@ class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         )
 
     def includes(self, cell: Cell, spellings: Spellings) -> bool:
-        """Return whether the scope selects the same system, workload, tuning and mutant as a run of `cell`."""
+        """Return whether the scope selects the same system, workload, tuning and mutant as a run of `cell`.
+
+        An adapter given by its module name does not match the same adapter given by its file name.
+        """
         scope, tested = self.normalize(), Scope.from_cell(cell)
         return (
             scope.system in (tested.system, *map(_normalize_path, spellings.systems))

@@ -82,7 +82,7 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
 
     Raises `EnvironmentFailure` if the scheduler is lost; runs in flight then have no row, and are repeated on resume.
     If it stops early, the other tasks are cancelled, and failures that were not yet fetched are marked in
-    `check.state`.
+    `check.state`. Workers finish the runs that they have started, but those results are not collected.
     """
     source = iter(tasks)
     in_flight: dict[str, Task] = {}

@@ -2,6 +2,9 @@
 
 The content of a run is untrusted. Strings are escaped by `escape_html` and data by `_encode_json`, and the scripts only
 create text nodes.
+
+Charts are drawn on a canvas, with no third-party scripts. For a long history, a page made with a plotting library such
+as Bokeh is larger, and too slow to zoom.
 """
 
 from __future__ import annotations

@@ -225,7 +225,10 @@ def _render_omission_note(example: Counterexample) -> str:
 
 
 def _render_linearization(example: Counterexample) -> str:
-    """Render the longest legal order of the operations, the state after each, and the operation that cannot follow."""
+    """Render the longest legal order of the operations, the state after each, and the operation that cannot follow.
+
+    Other orders, as in Porcupine, would add little: a counterexample is small, so this one has nearly all operations.
+    """
     order = example.order_before_blocked
     steps = "".join(
         f"<li>{escape_html(example.window[step.operation].text)}, which leaves {escape_html(step.leaves)}</li>"

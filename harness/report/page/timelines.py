@@ -105,7 +105,7 @@ def _read_trace(trace: Path) -> Iterable[_TraceEvent]:
 
 
 def build_node_timeline(name: str, samples: Sequence[StatusSample], clocks: Sequence[ClockErrorPeriod]) -> NodeTimeline:
-    """Return a node's timeline from its samples, which are in the order of time."""
+    """Return a node's timeline from its samples, which are in the order of time. It can miss a short outage."""
     is_running = _split_periods(samples, lambda sample: sample.state != "down")
     states = _split_periods(samples, lambda sample: sample.state)
     led_terms = _split_periods(samples, lambda sample: sample.term if sample.leads else None)
