@@ -15,6 +15,9 @@ A peer is another checker, which is run as `COMMAND MODEL INITIAL FILE...`:
   and `.txt` files are Porcupine's etcd logs and key-value histories, unchanged.
 - It prints one line for each file, in order: `valid`, `invalid` or `unknown`. For a model or format that it lacks, it
   prints only the line `unsupported`. Its exit code is ignored.
+
+The peer in docs/benchmarks.md reads the etcd logs with the parser and the model of Porcupine's tests, and other files
+with `encoding/json`. Its models define no `Hash` function, because adding one made most cases slower.
 """
 
 import argparse

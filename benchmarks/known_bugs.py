@@ -7,6 +7,9 @@ Runs the same campaign on each system, apart from its workload and number of nod
 time is up. A bug counts only if a run's logs or anomalies identify it; all other signatures are listed.
 
 Needs Debian 12 after `make test-setup`, and `micromamba`, which installs the other versions from conda-forge.
+
+As a control, `splitbrain campaign --env local --nodes 3 --nemesis explore --seeds 1..30` should be valid for the
+built-in Raft, PostgreSQL 15 and Redis 7.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 python benchmarks/load_generator.py [--splitbrain COMMAND]... [--seconds 3] [--repeat 5] [--concurrency 6]
 
 Give `--splitbrain` several times to compare releases. Their runs alternate, so that all see the same machine load.
+Operations that complete together share one write to the history, so with fewer clients each costs more.
 """
 
 import argparse

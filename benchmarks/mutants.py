@@ -5,7 +5,7 @@
 Runs each bug in the simulator, seed after seed until it is found, and then correct nodes with the same options: those
 that show it (`SCENARIOS`), or else plain `--nemesis all`, every second seed with random tuning. A patch is applied to a
 copy of the package. Prints a JSON object. The exit code is 1 if a bug was not found or there was a false alarm, else 2
-if a patch could not be tried.
+if a patch could not be tried. That includes one that causes an infinite loop, which hangs the simulator.
 """
 
 from __future__ import annotations

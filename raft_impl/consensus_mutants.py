@@ -1,6 +1,14 @@
 """Known-bad elections, replication and durability: E, R and D.
 
-Each is a real bug that was reported somewhere, made by overriding one method of one part.
+Each is a real bug that was reported somewhere, made by overriding one method of one part. Where the reported bug
+would be harmless here, the mutant is the closest variant that does cause harm. These were reported:
+
+- E13, no PreVote. Voters ignore candidates while they hear from a leader, so it costs one election after a partition.
+- R4, a follower commits up to its own last entry. Once it has accepted a request, it has no conflicting entries left.
+- R7, a stale acknowledgement lowers only the match index. The next heartbeat corrects it.
+- R10, late acknowledgements from an earlier term count. The leader would first have to lose entries and be re-elected.
+- R14, a rejection always suggests the follower's last entry. Going back one entry at a time is slow but terminates.
+- D7, a new term is written after its entries. One sync makes both durable together.
 """
 
 from collections.abc import Sequence
@@ -92,6 +100,8 @@ class IndexBeforeTerm(RaftCore):
 
 @mutant("E10", "a candidate's log must be at least as long, whatever its last term", "liveness")
 class LengthAndTerm(RaftCore):
+    """Blocks an election only if a bare majority is available, and includes a deposed leader with the longest log."""
+
     def _is_up_to_date(self, message: PreVote | RequestVote) -> bool:
         return message.last_term >= self.log.last_term and message.last_index >= self.log.last_index
 

@@ -140,7 +140,10 @@ class _Dialled(asyncio.Protocol):
 
 
 class PeerLink:
-    """The way to one peer: at most one connection, dialled again whenever it is lost."""
+    """The way to one peer: at most one connection, dialled again whenever it is lost.
+
+    Its source address is `local_host`, so that packet filters can identify the traffic between two nodes.
+    """
 
     def __init__(
         self,

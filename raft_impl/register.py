@@ -43,7 +43,10 @@ class Register:
     # Snapshots
 
     def snapshot(self) -> tuple[int, State]:
-        """Return the index of the last entry applied, and a copy of the state after it. O(state)."""
+        """Return the index of the last entry applied, and a copy of the state after it. O(state).
+
+        The node handles no messages meanwhile, even if the snapshot is then written in the background.
+        """
         return self.applied, State(self.digest, dict(self._registers), self._saved_sessions())
 
     def restore(self, index: int, state: State) -> None:

@@ -299,7 +299,11 @@ class Reply(msgspec.Struct, frozen=True, tag_field="type", tag="reply"):
 
 
 class Status(msgspec.Struct, frozen=True, tag_field="type", tag="status"):
-    """A node's answer to a `StatusRequest`."""
+    """A node's answer to a `StatusRequest`.
+
+    `commit`, `applied`, `last` and `snapshot` are the last indexes committed, applied, in the log and in the snapshot
+    (0 if there is none). During joint consensus, `outgoing` lists the voters of the old configuration.
+    """
 
     id: int
     node: str

@@ -213,7 +213,10 @@ class TraceGaps:
             yield "not checked, since no record has the field `vote`: whether a restarted node remembers its vote"
 
     def _is_misnamed(self, field: str) -> bool:
-        """Return whether the field has names, but never that of a traced node."""
+        """Return whether the field has names, but never that of a traced node.
+
+        A field that is wrong in only some records is not noticed, and may cause a false violation.
+        """
         return 0 < len(self._named[field]) == len(self._names_without_trace(self._named[field]))
 
     def _names_without_trace(self, names: Collection[str]) -> list[str]:
