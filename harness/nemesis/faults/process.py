@@ -240,7 +240,7 @@ class Restarted(ProcessInjection, frozen=True):
 
 class RestartFault(NodeFault, frozen=True, kw_only=True):
     name = "restart"
-    about = "kills the node (SIGKILL) and restarts it immediately; also restarts all nodes before the final reads"
+    about = "kills the node (SIGKILL) and restarts it immediately; also restarts all nodes after the final reads"
     proof = "there is a new process, and no older process listens on the node's port"
     capability = Capability.KILL
     choices = {"target": {**TARGET_WEIGHTS, "all": 3}}
