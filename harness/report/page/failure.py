@@ -24,7 +24,10 @@ _MAX_FAULT_LENGTH = 60
 
 _MAX_STEPS_SHOWN = 30
 _MAX_STATES_SHOWN = 5
-_NOTATION = '<p class="note">An operation is written as process: name [key] argument -&gt; result @version.</p>'
+_NOTATION = (
+    '<p class="note">An operation is written as process: name [key] argument -&gt; result @version. '
+    "The drawing shows the order of events, and is not to scale.</p>"
+)
 
 
 class ContextItem(NamedTuple):

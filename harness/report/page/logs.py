@@ -128,7 +128,7 @@ def _select_lines_around(lines: Iterable[_TimedLine], period: Period) -> list[Lo
 
 def _format_line(line: _TimedLine) -> str:
     """Return the line after its time in the run: exact, the time by which it was printed, or none."""
-    if line.earliest_ms == line.latest_ms:
+    if line.earliest_ms == line.latest_ms < inf:
         return f"{line.latest_ms / 1000:9.3f} s  {line.text}"
     when = "later" if line.latest_ms == inf else f"by {line.latest_ms / 1000:.1f} s"
     return f"{when:>11}  {line.text}"

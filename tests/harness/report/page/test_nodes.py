@@ -76,6 +76,12 @@ def test_each_log_is_shown_around_the_violation_and_at_its_end(run: Path) -> Non
     assert MARKUP not in build_report(run).render_html()
 
 
+def test_a_line_that_no_sample_counted_has_no_time(run: Path) -> None:
+    (run / "n2" / "node.log").write_text("last words\n")
+    write_lines(run / "status.jsonl", [{"time": 0, "node": "n2", "state": "up"}])
+    assert read_logs(run)["Log of n2 around the violation"][-1][0].split() == ["later", "last", "words"]
+
+
 def test_a_long_line_is_cut_and_does_not_shift_the_others(run: Path) -> None:
     (run / "n2" / "node.log").write_text("x" * 4999 + "\nduring\nafter\n")
     counts = {0: 5000, 51: 5007, 70: 5013}
