@@ -78,7 +78,6 @@ def replay_command(
     """Re-run a recorded test and report whether the failure reproduces.
 
     A replay injects the recorded faults into the same nodes at the same times, or follows the run's scenario, if any.
-    It uses the recorded timeouts, but the adapter's current fatal log patterns and custom checks.
 
     If both the recording and the replay use the simulator, the run should repeat exactly. The command hashes the
     history and traces of each run, and reports that the replay has diverged if the hashes differ. If you ask for more
