@@ -13,6 +13,7 @@ import pytest
 
 from splitbrain.harness.agent.processes.systemd import SystemdService
 from splitbrain.harness.environments.ssh import installation
+from support.waiting import eventually
 
 DEADLINE_S = 20.0
 _FAKE = """#!/bin/sh
@@ -87,7 +88,8 @@ def test_a_unit_is_shut_down_by_systemd_which_does_not_replace_it(systemd: Path,
     subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)
     service = SystemdService("demo", directory)
     service.terminate()
-    assert service.state() is None
+    eventually("the unit's process has ended", lambda: service.state() is None, DEADLINE_S)
+    assert not is_active()
     assert clean(directory)[0] == "start of demo"
 
 
