@@ -27,7 +27,7 @@ from repeated_runs import print_table
 
 from splitbrain.harness.agent import layer_rpc
 from splitbrain.harness.environments.local import namespaces
-from splitbrain.harness.environments.location import SERVICE_PORT, NodeLocation
+from splitbrain.harness.nodes.location import SERVICE_PORT, NodeLocation
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.builtin.etcd import Etcd, EtcdClient
 from splitbrain.harness.systems.builtin.postgresql import PostgresError, PostgreSQL

@@ -27,6 +27,8 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
+from splitbrain.harness.clients.base import Definite, Indefinite
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition import node_names
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
@@ -39,8 +41,6 @@ from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.selection import RecurringFault, select_possible_faults
 from splitbrain.harness.run.environment import create_environment
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.test import Test
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
 

@@ -13,15 +13,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from splitbrain.harness.compose.images import ensure_images
-from splitbrain.harness.compose.program import Model
-from splitbrain.harness.compose.project import Project
-from splitbrain.harness.compose.system import ComposeSystem
-from splitbrain.harness.environments.docker import containers, engine, resources
-from splitbrain.harness.environments.location import NodeLocation
-from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.client import ClientCommand
-from splitbrain.harness.systems.client_process import (
+from splitbrain.harness.clients.base import ClientCommand
+from splitbrain.harness.clients.process import (
     ClientGone,
     ClientProcess,
     Launch,
@@ -29,6 +22,13 @@ from splitbrain.harness.systems.client_process import (
     build_variables,
     parse_message,
 )
+from splitbrain.harness.compose.images import ensure_images
+from splitbrain.harness.compose.program import Model
+from splitbrain.harness.compose.project import Project
+from splitbrain.harness.compose.system import ComposeSystem
+from splitbrain.harness.environments.docker import containers, engine, resources
+from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.systems.base import System
 
 if TYPE_CHECKING:
     from docker import DockerClient

@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness import options
+from splitbrain.harness.clients.cas_objects import TRANSITIONS
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.escape import short
@@ -34,9 +35,7 @@ from splitbrain.harness.nemesis.selection import is_included, list_unsupported, 
 from splitbrain.harness.options import Options, Settings, parse_concurrency
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.builtin.cas_objects import TRANSITIONS
 from splitbrain.harness.systems.support import declares, find_client_command
-from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.test import (
     LOAD_OPTIONS,
     MIN_NODES_FOR_LASTING_FAULT,
@@ -47,6 +46,7 @@ from splitbrain.harness.test import (
     merge_settings,
     summarize_faults,
 )
+from splitbrain.harness.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.validation import find_seed_problems, validate_test
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.pace import MIN_WRITERS

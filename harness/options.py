@@ -17,14 +17,14 @@ import msgspec
 from msgspec import UnsetType
 from msgspec.structs import replace
 
+from splitbrain.harness.clients.base import split_command
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.clock_modes import CLOCKS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, parse_nemesis
 from splitbrain.harness.systems import SYSTEMS, find_system_flag
-from splitbrain.harness.systems.client import split_command
-from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts
+from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.untrusted import CodeName, Word
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.mutants import MUTANTS

@@ -18,7 +18,7 @@ from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import is_simulated_program
-from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, read_timeouts
+from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS, read_timeouts
 
 _ESTIMATE_SAMPLE_SIZE = 50
 _GUESSED_OVERHEAD_S = 10.0

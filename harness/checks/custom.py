@@ -13,8 +13,8 @@ from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
 from splitbrain.harness.environments.base import Connections, Environment, Node
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems import checks
 from splitbrain.harness.systems.base import System
 
@@ -89,7 +89,7 @@ async def _run_with_timeout(
     import asyncio  # imported late, since most simulated runs do not need it
     import threading
 
-    from splitbrain.harness.systems.threads import in_client_thread
+    from splitbrain.harness.clients.threads import in_client_thread
 
     def call() -> Check:
         threading.current_thread().name = f"the custom check {declared.name}"

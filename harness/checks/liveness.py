@@ -23,12 +23,12 @@ from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.checks.exits import Exit
 from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
+from splitbrain.harness.clients.base import is_answer
+from splitbrain.harness.clients.cas_objects import CONTENDED
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.signature import without_details
 from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.systems.builtin.cas_objects import CONTENDED
-from splitbrain.harness.systems.client import is_answer
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 _MAX_COUNTED_GAP_NS = 1_500_000_000
 """The most that a gap between two failures adds to a stall. Clients may have been idle, or the harness suspended."""

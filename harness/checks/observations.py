@@ -11,10 +11,10 @@ from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.exits import Exit, ExitPolicy
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.clients.base import Blocking
+from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.environments.base import Node, Origin, OutputRange
 from splitbrain.harness.nemesis.impact import Second
-from splitbrain.harness.systems.client import Blocking
-from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.program import Program
 
 

@@ -23,8 +23,8 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, Failure, LivenessViolation, failed_check
 from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
+from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.workloads import WORKLOADS
 
 

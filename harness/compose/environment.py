@@ -19,6 +19,8 @@ from typing import Any
 
 from splitbrain.harness.agent.layers import DISK
 from splitbrain.harness.agent.measurements import NO_ROLE
+from splitbrain.harness.clients.pool import ClientPool
+from splitbrain.harness.clients.process import Launch, build_variables
 from splitbrain.harness.compose import calls, program
 from splitbrain.harness.compose.images import ensure_images
 from splitbrain.harness.compose.mounts import Storage
@@ -44,9 +46,7 @@ from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import HELPER_LOGS
-from splitbrain.harness.systems.client_pool import ClientPool
-from splitbrain.harness.systems.client_process import Launch, build_variables
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 _INITIAL_DATA = f"{resources.VOLUME}/.initial"
 _COMPOSE_TIMEOUT_S = 300.0

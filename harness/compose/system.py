@@ -14,15 +14,15 @@ from typing import Any, ClassVar, get_args, get_origin, get_type_hints
 
 import msgspec
 
+from splitbrain.harness.clients.base import ClientCommand, split_command
 from splitbrain.harness.compose.project import SECTION, Project
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.client import ClientCommand, split_command
 from splitbrain.harness.systems.support import declares, find_client_command
-from splitbrain.harness.systems.timeouts import Timeouts
+from splitbrain.harness.timeouts import Timeouts
 from splitbrain.harness.untrusted import WORD
 from splitbrain.harness.workloads import WORKLOADS
 

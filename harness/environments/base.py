@@ -26,18 +26,18 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import Listener, Measurement, PortUse, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.shaping import Traffic
-from splitbrain.harness.environments.capabilities import Capability as Capability
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.excuses import Excuses
 from splitbrain.harness.environments.excuses import OutputRange as OutputRange
-from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.environments.points import CrashPoints, PointWatch
-from splitbrain.harness.environments.policy import Policy
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
 from splitbrain.harness.environments.settings import PacketFilter as PacketFilter
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.capabilities import Capability as Capability
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation
+from splitbrain.harness.nodes.policy import Policy
 
 Node = str
 

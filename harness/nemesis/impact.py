@@ -13,11 +13,11 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.history import Ended, Evidence, RecordedFault, is_proved, recorded_faults
 from splitbrain.harness.nemesis.option import format_fault
-from splitbrain.harness.systems.client import is_answer
 
 _NS_PER_S = 1e9
 _ANSWER_MARGIN_NS = 2_000_000_000

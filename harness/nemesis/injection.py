@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.agent.measurements import Listener, PortUse
+from splitbrain.harness.cluster.base import ClusterObservation
 from splitbrain.harness.environments.base import FaultActions, Node, NodeObservation, PacketFilter, Pair
 from splitbrain.harness.nemesis.history import STILL_SERVED_BY, Evidence, with_unproved_nodes
-from splitbrain.harness.systems.cluster import ClusterObservation
 
 
 class AbstractStruct(msgspec.StructMeta, ABCMeta):

@@ -12,13 +12,13 @@ from types import MappingProxyType
 import msgspec
 
 from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.clock_modes import LIBFAKETIME, MONOTONIC
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nemesis.fault import ON, Fault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_spec
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
+from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.systems.base import System
 
 _MAX_FULL_RATE_FAULTS = 4

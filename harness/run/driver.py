@@ -18,12 +18,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.clients.base import Client, Definite
 from splitbrain.harness.environments.base import Future, Runtime
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.generator.context import Later, Thread
 from splitbrain.harness.generator.interpreter import Completion, Done, Interpreter
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.systems.client import Client, Definite
 
 Handler = Callable[[Event], Awaitable[Completion]]
 """Executes the operations of one thread. Always returns a completion, and raises only because of a bug."""

@@ -8,6 +8,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
@@ -22,7 +23,6 @@ from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.run.scenario import ScenarioSession
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.systems.cluster import Cluster
 
 
 class ExplorationSession(ScenarioSession):

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.selection import (
     RecurringFault,
@@ -15,6 +14,7 @@ from splitbrain.harness.nemesis.selection import (
     missing_capabilities,
     select_possible_faults,
 )
+from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.systems.base import System, is_simulated_program
 from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.systems.support import changes_singly, describe_missing_methods, find_lacking

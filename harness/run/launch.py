@@ -21,8 +21,8 @@ from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.swarm import describe_profile
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import find_ignored_checks
-from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test
+from splitbrain.harness.timeouts import read_timeouts
 from splitbrain.harness.workloads import WORKLOADS
 
 

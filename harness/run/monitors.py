@@ -15,11 +15,11 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import untrusted
+from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, Cluster
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import STATUS_LOG
-from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND, Cluster
 from splitbrain.harness.untrusted import BadRecord, Count, Integer, Word
 
 _POLL_S = 1.0

@@ -12,14 +12,14 @@ import msgspec
 
 from splitbrain.checkers.history import Event, Process
 from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.clients.base import is_answer
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Generator, Until
 from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
 from splitbrain.harness.nemesis.scenario import assign_roles
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.systems.client import is_answer
-from splitbrain.harness.systems.cluster import Cluster
 
 _POLL_S = 0.05
 

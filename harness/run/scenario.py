@@ -12,6 +12,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import UsageError
@@ -34,7 +35,6 @@ from splitbrain.harness.run.fail_fast import is_due_for_check
 from splitbrain.harness.run.rounds import RoundPlayer, needs_another_round, watch_updates
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.systems.cluster import Cluster
 
 _SHORT_HISTORY_EVENTS = 20_000
 

@@ -16,6 +16,8 @@ from splitbrain.harness.checks.custom import build_unknown_row, run_custom_check
 from splitbrain.harness.checks.exits import ExitMonitor, ExitPolicy
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.clients.base import Client, is_answer
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -54,12 +56,10 @@ from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.checks import list_checks
-from splitbrain.harness.systems.client import Client, is_answer
-from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.systems.program import SystemVersion, find_programs
-from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.test import Test
+from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
 from splitbrain.harness.workloads.pace import Pace
 

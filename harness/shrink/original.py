@@ -24,8 +24,8 @@ from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.stored_runs.run import SavedResults, read_results
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.timeouts import read_timeouts
 from splitbrain.harness.test import Test
+from splitbrain.harness.timeouts import read_timeouts
 from splitbrain.harness.validation import validate_test
 from splitbrain.harness.workloads.pace import MIN_WRITERS
 

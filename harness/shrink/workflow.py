@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition import fix_tuning, with_schedule
 from splitbrain.harness.environments import AUTO
-from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.replay.artefact import Artefact, build_replay_test
 from splitbrain.harness.replay.trust import with_code, with_sensitive_settings
 from splitbrain.harness.run.environment import choose

@@ -12,15 +12,15 @@ from contextlib import contextmanager, suppress
 from inspect import isawaitable, iscoroutine
 from typing import NamedTuple
 
+from splitbrain.harness.clients.base import Blocking, Client, Definite, Indefinite
+from splitbrain.harness.clients.wrapper import UserClient, is_timeout
 from splitbrain.harness.environments.base import Connections, Node
 from splitbrain.harness.environments.real.tasks import run_in_thread
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.systems.base import NodeStatus, System, format_error_location
-from splitbrain.harness.systems.client import Blocking, Client, Definite, Indefinite
-from splitbrain.harness.systems.timeouts import describe_setting
-from splitbrain.harness.systems.wrapper import UserClient, is_timeout
+from splitbrain.harness.timeouts import describe_setting
 
 PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError, KeyError, IndexError)
 

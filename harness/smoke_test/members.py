@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+from splitbrain.harness.cluster.membership import SingleMembers
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, short_repr
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.smoke_test.nodes import require_recovery, retry_until_served
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.membership import SingleMembers
 from splitbrain.harness.systems.support import (
     MEMBER_METHODS,
     describe_missing_methods,
     find_lacking,
     list_member_methods,
 )
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 _POLL_S = 0.2
 _TRANSFER_S = 10.0

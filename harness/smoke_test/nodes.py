@@ -13,6 +13,8 @@ from itertools import islice
 from typing import NamedTuple, TypeVar
 
 from splitbrain.harness.agent.measurements import Listener, PortUse
+from splitbrain.harness.clients.base import Client, Definite, Indefinite
+from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, FormError
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.stray_data import StrayDataSearch
@@ -20,11 +22,9 @@ from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, query_stat
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import NodeStatus, System
-from splitbrain.harness.systems.client import Client, Definite, Indefinite
-from splitbrain.harness.systems.cluster import MUST_STAY_IN_FOREGROUND, FormError
 from splitbrain.harness.systems.commands import find_configured_paths
 from splitbrain.harness.systems.support import find_lacking
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 T = TypeVar("T")
 

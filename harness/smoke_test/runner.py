@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
+from splitbrain.harness.clients.wrapper import BrokenClients
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.programs.escapes import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
@@ -25,9 +26,8 @@ from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS
-from splitbrain.harness.systems.wrapper import BrokenClients
 from splitbrain.harness.test import Test
+from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.workloads import WORKLOADS
 
 

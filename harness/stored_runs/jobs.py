@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.harness import options
 from splitbrain.harness.nemesis.option import DEFAULT
 from splitbrain.harness.options import OPTIONAL_SETTINGS, OPTIONS, Settings, declare, format_value, is_omitted
-from splitbrain.harness.systems.timeouts import Timeouts
+from splitbrain.harness.timeouts import Timeouts
 from splitbrain.harness.untrusted import Integer
 
 

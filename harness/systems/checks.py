@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeGuard
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.timeouts import require_seconds
+from splitbrain.harness.timeouts import require_seconds
 
 if TYPE_CHECKING:
     from splitbrain.checkers.history import History
-    from splitbrain.harness.environments.location import NodeLocation
+    from splitbrain.harness.nodes.location import NodeLocation
 
 BUILT_IN_CHECKS: Final = ("linearizable", "invariants", "recovery", "exits", "log-patterns", "nemesis", "stats")
 """The rows of `results.json` whose names a custom check cannot have."""

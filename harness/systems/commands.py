@@ -11,9 +11,9 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.agent.measurements import NO_ROLE
-from splitbrain.harness.environments.location import NodeLocation, to_argv
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.location import NodeLocation, to_argv
 from splitbrain.harness.systems.base import System
 
 Commands = Mapping[str, list[str]]

@@ -1,6 +1,6 @@
 """The custom faults of an adapter: their base class, which users know as `splitbrain.Fault`, and their validation.
 
-`nemesis.faults.custom` schedules them like built-in faults, and `systems.fault_lifecycle` calls their methods.
+`nemesis.faults.custom` schedules them like built-in faults, and `cluster.custom_faults` calls their methods.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.systems.checks import Check, accepts_arguments, format_default_name
 
 if TYPE_CHECKING:
-    from splitbrain.harness.environments.location import NodeLocation
+    from splitbrain.harness.nodes.location import NodeLocation
     from splitbrain.harness.systems.base import System
 
 FAULT_NAME: Final = r"[A-Za-z][A-Za-z0-9_-]{0,39}"

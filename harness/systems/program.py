@@ -24,8 +24,8 @@ from typing import ClassVar
 import msgspec
 
 from splitbrain.harness.environments.base import Environment, Node
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import needs_linux
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 
@@ -71,7 +71,7 @@ async def find_programs(environment: Environment, system: System) -> dict[Node, 
     """Return the program of each node that tells its version. The cluster must be healthy."""
     if not isinstance(system, InstalledSystem):
         return {}
-    from splitbrain.harness.systems.threads import in_client_thread  # simulated runs need no threads
+    from splitbrain.harness.clients.threads import in_client_thread  # simulated runs need no threads
 
     locations = {node: environment.location(node) for node in environment.nodes}
     runs_command = not (environment.is_formed or system.service or system.image)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from inspect import getfile
 from pathlib import Path
 
-from splitbrain.harness.environments.capabilities import Capability
+from splitbrain.harness.clients.base import ClientCommand, split_command
+from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import accepts_arguments
-from splitbrain.harness.systems.client import ClientCommand, split_command
 
 MEMBER_METHODS = ADD, REMOVE = ("add_member", "remove_member")
 

@@ -32,7 +32,7 @@ from msgspec import UNSET
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import Event, EventType, History, HistoryError, Key
 from splitbrain.checkers.history.display import READ_OPERATIONS, UPDATES, one_line
-from splitbrain.harness.systems.client import Definite, Mismatch, Versioned, is_listed_as_definite
+from splitbrain.harness.clients.base import Definite, Mismatch, Versioned, is_listed_as_definite
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 

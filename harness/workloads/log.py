@@ -14,6 +14,7 @@ from splitbrain.checkers import check, models
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import Event, History, Key
 from splitbrain.checkers.result import Result
+from splitbrain.harness.clients.base import Client
 from splitbrain.harness.generator import (
     EXHAUSTED,
     PENDING,
@@ -26,7 +27,6 @@ from splitbrain.harness.generator import (
     thread_of,
 )
 from splitbrain.harness.generator.interpreter import Completion
-from splitbrain.harness.systems.client import Client
 from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.pace import Pace
 

@@ -37,19 +37,19 @@ if TYPE_CHECKING:
     from splitbrain.checkers.result import Result as Result
     from splitbrain.checkers.result import Verdict as Verdict
     from splitbrain.checkers.violation import Violation as Violation
+    from splitbrain.harness.clients.base import Definite as Definite
+    from splitbrain.harness.clients.base import Indefinite as Indefinite
+    from splitbrain.harness.clients.base import Mismatch as Mismatch
+    from splitbrain.harness.clients.base import Versioned as Versioned
     from splitbrain.harness.compose.system import ComposeSystem as ComposeSystem
-    from splitbrain.harness.environments.location import NodeLocation as NodeLocation
     from splitbrain.harness.generator.context import Template as Template
     from splitbrain.harness.generator.explicit import ScheduledOperation as ScheduledOperation
     from splitbrain.harness.generator.interpreter import Completion as Completion
     from splitbrain.harness.nemesis.explicit_schedule import FaultWindow as FaultWindow
+    from splitbrain.harness.nodes.location import NodeLocation as NodeLocation
     from splitbrain.harness.systems.base import NodeStatus as NodeStatus
     from splitbrain.harness.systems.base import System as System
     from splitbrain.harness.systems.checks import Check as Check
-    from splitbrain.harness.systems.client import Definite as Definite
-    from splitbrain.harness.systems.client import Indefinite as Indefinite
-    from splitbrain.harness.systems.client import Mismatch as Mismatch
-    from splitbrain.harness.systems.client import Versioned as Versioned
     from splitbrain.harness.systems.faults import Fault as Fault
     from splitbrain.harness.systems.faults import SkipFault as SkipFault
     from splitbrain.harness.testing.assertions import assert_linearizable as assert_linearizable
@@ -71,13 +71,13 @@ _MODULES = {
     "checkers.result": ("Result", "Verdict"),
     "checkers.violation": ("Violation",),
     "harness.compose.system": ("ComposeSystem",),
-    "harness.environments.location": ("NodeLocation",),
+    "harness.nodes.location": ("NodeLocation",),
     "harness.generator.context": ("Template",),
     "harness.generator.interpreter": ("Completion",),
     "harness.generator.explicit": ("ScheduledOperation",),
     "harness.nemesis.explicit_schedule": ("FaultWindow",),
     "harness.systems.base": ("NodeStatus", "System"),
-    "harness.systems.client": ("Definite", "Indefinite", "Mismatch", "Versioned"),
+    "harness.clients.base": ("Definite", "Indefinite", "Mismatch", "Versioned"),
     "harness.systems.checks": ("Check",),
     "harness.systems.faults": ("Fault", "SkipFault"),
     "harness.testing.assertions": ("assert_linearizable",),

@@ -21,7 +21,9 @@ PACKAGES = ("checkers", "harness", "raft_impl")
 _MOVED = {
     "splitbrain.checkers.model": "splitbrain.checkers.models.model",
     "splitbrain.harness.interpreter": "splitbrain.harness.generator.interpreter",
-    # Users may have extended a built-in adapter.
+    # Users may have extended a built-in adapter, and imported what it does.
+    "splitbrain.harness.environments.location": "splitbrain.harness.nodes.location",
+    "splitbrain.harness.systems.client": "splitbrain.harness.clients.base",
     **{
         f"splitbrain.harness.systems.{name}": f"splitbrain.harness.systems.builtin.{name}"
         for name in ("raft", "etcd", "redis", "postgresql", "zookeeper", "nats")

@@ -11,8 +11,8 @@ import pytest
 
 from splitbrain.harness.agent.processes.exec_supervisor import MAX_OUTPUT_BYTES
 from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.location import NodeLocation
 from support.environment_setup import REAL_FOR_AGENTS, RealGround, run_on_cluster
 from support.gossip import Gossip
 from support.waiting import eventually

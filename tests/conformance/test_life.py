@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments.base import CallFailed, Capability, ConnectFailed
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.builtin.raft import Raft
 from support.environment_setup import EVERYWHERE, NODES, SSH_CONTAINERS, Ground
 from support.scenario_cluster import STATUS, Fields, Stage, ask

@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Environment, Node
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
 
 _PROGRAM = """

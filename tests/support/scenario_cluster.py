@@ -12,6 +12,8 @@ from typing import Any, TypeVar
 import msgspec
 import pytest
 
+from splitbrain.harness.clients.base import Definite, Indefinite
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import (
     CallFailed,
     Capability,
@@ -23,8 +25,6 @@ from splitbrain.harness.environments.base import (
     NodeObservation,
 )
 from splitbrain.harness.systems.builtin.raft import Raft, RaftClient
-from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.cluster import Cluster
 from support.environment_setup import NODES, Ground
 
 T = TypeVar("T")

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import strategies as st
 
 from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
+from splitbrain.harness.cluster.base import ClusterObservation
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.fault import Fault
@@ -17,7 +18,6 @@ from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import ClusterView, Trigger
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.cluster import ClusterObservation
 
 MS = 1_000_000
 FIVE = ("n1", "n2", "n3", "n4", "n5")

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from urllib.request import Request, urlopen
 
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
 
 _SERVER = """

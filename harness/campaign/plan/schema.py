@@ -46,8 +46,8 @@ from splitbrain.harness.options import (
     parse_number_or_word,
 )
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.timeouts import Timeouts
 from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
+from splitbrain.harness.timeouts import Timeouts
 
 NONE = "none"
 """The value of an axis, such as `mutant`, that leaves the option out."""

@@ -174,9 +174,9 @@ def _list_linearization(outcome: ModelResult) -> Iterator[LinearizedOperation]:
 
 def counts_versions(directory: Path) -> bool:
     """Return whether the versions in a recorded run are known to count the updates of each key."""
+    from splitbrain.harness.clients.base import COUNTED
     from splitbrain.harness.stored_runs.run import read_test
     from splitbrain.harness.systems import SYSTEMS
-    from splitbrain.harness.systems.client import COUNTED
 
     name = read_test(directory).system or "raft"  # old records name no system, since there was only Raft
     return name in SYSTEMS and SYSTEMS[name].versions == COUNTED

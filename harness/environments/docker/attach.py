@@ -34,11 +34,11 @@ from splitbrain.harness.environments.docker.execution import kill_commands
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.resources import VOLUME, remove_container
 from splitbrain.harness.environments.docker.whole_containers import UnmodifiedImageEnvironment
-from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.environments.real.environment import CHAIN_PREFIX, FilterRequest
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.systems.base import System
 
 if TYPE_CHECKING:

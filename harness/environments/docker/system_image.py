@@ -18,12 +18,12 @@ from msgspec.structs import replace
 from splitbrain.harness.agent.layers import CLOCK, DISK, LAUNCHER
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
-from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S, UnmodifiedImageEnvironment
 from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.systems import commands
 
 

@@ -38,9 +38,9 @@ from splitbrain.harness.environments.base import Capability, Node, NodeObservati
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.base import EngineEnvironment
 from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, ContainerCommand, kill_commands
-from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
 
 if TYPE_CHECKING:
     from docker import DockerClient

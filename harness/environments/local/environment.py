@@ -23,12 +23,12 @@ from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.local import mounts, namespaces, users
 from splitbrain.harness.environments.local.network import NodeNetworks
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread, run_program
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import Commands, read_setup_commands, read_start_commands
 

@@ -28,6 +28,9 @@ from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ip
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE
+from splitbrain.harness.cluster.custom_faults import CustomFaultCalls, FaultMethods
+from splitbrain.harness.cluster.damage import DamagedNodes
+from splitbrain.harness.cluster.membership import create_members, next_member_name
 from splitbrain.harness.environments import clock_modes
 from splitbrain.harness.environments.base import (
     Capability,
@@ -43,14 +46,6 @@ from splitbrain.harness.environments.base import (
     Pair,
     Shutdown,
 )
-from splitbrain.harness.environments.capabilities import LAYER_CAPABILITIES
-from splitbrain.harness.environments.location import (
-    SHUTDOWN_TIMEOUT_S,
-    NodeLocation,
-    attach_runner,
-    describe_failure,
-    describe_status,
-)
 from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.layers import NodeLayers
 from splitbrain.harness.environments.real.network import AddressBook, connect
@@ -60,6 +55,14 @@ from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
+from splitbrain.harness.nodes.location import (
+    SHUTDOWN_TIMEOUT_S,
+    NodeLocation,
+    attach_runner,
+    describe_failure,
+    describe_status,
+)
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
     Commands,
@@ -70,11 +73,8 @@ from splitbrain.harness.systems.commands import (
     read_start_commands,
     read_upgraded_commands,
 )
-from splitbrain.harness.systems.damage import DamagedNodes
-from splitbrain.harness.systems.fault_lifecycle import CustomFaultCalls, FaultMethods
-from splitbrain.harness.systems.membership import create_members, next_member_name
 from splitbrain.harness.systems.support import changes_singly
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 CHAIN_PREFIX = "SB"
 """The prefix of all our iptables chains."""

@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 from typing import Any, TypeVar
 
 from splitbrain.harness.environments.base import Runtime
-from splitbrain.harness.environments.policy import VIRTUAL_TIME
+from splitbrain.harness.nodes.policy import VIRTUAL_TIME
 
 Action = Callable[[Any], None]
 

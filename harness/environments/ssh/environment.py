@@ -19,7 +19,6 @@ import msgspec
 from msgspec.structs import asdict
 
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.real.environment import CHAIN_PREFIX, AgentEnvironment
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
@@ -28,6 +27,7 @@ from splitbrain.harness.environments.ssh.connection import SshConnection
 from splitbrain.harness.environments.ssh.hosts import SshHost, validate_host
 from splitbrain.harness.environments.ssh.login import SshAccess, resolve_node_address
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
 
 _RESOLVE_DEADLINE_S = 10.0

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.agent.measurements import ClockShift
+from splitbrain.harness.cluster.base import ClusterObservation
 from splitbrain.harness.environments.base import Capability, ClockSetting, FaultActions, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 from splitbrain.harness.nemesis.units import factor, time_ms
-from splitbrain.harness.systems.cluster import ClusterObservation
 
 _MS_NS = 1_000_000
 _TOLERANCE_NS = 5 * _MS_NS

@@ -1,6 +1,6 @@
 """Faults that destroy a node's data for good: `wipe` and `damage`. The node is killed, and at once started again.
 
-Few systems promise to survive them, so `all` never selects them. `systems.damage` follows the nodes afterwards.
+Few systems promise to survive them, so `all` never selects them. `cluster.damage` follows the nodes afterwards.
 """
 
 from __future__ import annotations

@@ -9,6 +9,7 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
+from splitbrain.harness.cluster.base import ClusterObservation
 from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.faults.process import Killed
@@ -16,7 +17,6 @@ from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
 from splitbrain.harness.nemesis.units import time_ms
-from splitbrain.harness.systems.cluster import ClusterObservation
 
 _KINDS: Mapping[str, DiskSetting] = {
     "slow": DiskSetting(sync_delay_ms=200.0),

@@ -16,8 +16,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import PortUse
+from splitbrain.harness.cluster.base import ClusterObservation
 from splitbrain.harness.environments.base import Capability, FaultActions, Node, NodeObservation, Shutdown
-from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import NodeFault, OutageFault
@@ -25,7 +25,7 @@ from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.nemesis.units import time_ms
-from splitbrain.harness.systems.cluster import ClusterObservation
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
 
 ROLE_PARAMETER: Mapping[str, str] = {"role": "router"}
 

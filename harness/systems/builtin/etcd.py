@@ -13,15 +13,16 @@ from typing import ClassVar, TypeVar
 
 from msgspec import Struct, field, json
 
+from splitbrain.harness.clients import cas_objects
+from splitbrain.harness.clients.base import COUNTED, Mismatch, Versioned
 from splitbrain.harness.environments.base import Connections
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.builtin import cas_objects, values
+from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import decode_stored
-from splitbrain.harness.systems.client import COUNTED, Mismatch, Versioned
 from splitbrain.harness.systems.faults import Fault, SkipFault
 from splitbrain.harness.systems.program import InstalledSystem
-from splitbrain.harness.systems.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
 _FREQUENT_SNAPSHOTS = ("--snapshot-count=50", "--max-snapshots=2", "--max-wals=2")

@@ -22,11 +22,13 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from splitbrain.harness.clients import cas_objects
+from splitbrain.harness.clients.base import COUNTED, Client, Definite, Indefinite, Mismatch, Versioned
+from splitbrain.harness.clients.cas_objects import CONTENDED, MAX_CAS_ATTEMPTS
+from splitbrain.harness.cluster.membership import member_node
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Connection, Connections, Node
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
-from splitbrain.harness.systems.builtin import cas_objects
-from splitbrain.harness.systems.builtin.cas_objects import CONTENDED, MAX_CAS_ATTEMPTS
 from splitbrain.harness.systems.builtin.raft_tuning import (
     DIFFERENT_IF_SIMULATED,
     KNOWN_SETTINGS,
@@ -35,8 +37,6 @@ from splitbrain.harness.systems.builtin.raft_tuning import (
 )
 from splitbrain.harness.systems.builtin.values import WORKLOADS, transact_with_cas
 from splitbrain.harness.systems.checks import HasCaveats
-from splitbrain.harness.systems.client import COUNTED, Client, Definite, Indefinite, Mismatch, Versioned
-from splitbrain.harness.systems.membership import member_node
 from splitbrain.raft_impl.mutants import MUTANTS
 
 _MAX_HOPS: Final = 4

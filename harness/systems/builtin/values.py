@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec import DecodeError, json
 
-from splitbrain.harness.systems.builtin.cas_objects import append_element
-from splitbrain.harness.systems.client import Definite, Indefinite
+from splitbrain.harness.clients.base import Definite, Indefinite
+from splitbrain.harness.clients.cas_objects import append_element
 
 WORKLOADS = ("list-append", "rw-register")
 Steps = Sequence[Sequence[Any]]

@@ -10,10 +10,10 @@ from splitbrain.harness.checks.exits import Exit
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.liveness import crash_violation
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.damage import DamagedNodes
 from splitbrain.harness.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
-from splitbrain.harness.systems.cluster import Cluster
-from splitbrain.harness.systems.damage import DamagedNodes
 from splitbrain.harness.testing.keywords import define_case
 
 ABORTED = -6

@@ -15,12 +15,12 @@ from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.checks.judge import count_operations, judge
 from splitbrain.harness.checks.liveness import unhealthy_violation
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.definition import node_names
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.report.text import render, verdict_line
 from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.systems.client import Blocking
 from splitbrain.harness.test import Test
 
 

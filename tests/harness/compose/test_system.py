@@ -13,6 +13,7 @@ from ruamel.yaml import YAML
 
 from splitbrain import Event
 from splitbrain.harness.campaign.plan.load import load_plan
+from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.compose import program
 from splitbrain.harness.compose.project import Project
 from splitbrain.harness.compose.section import suggest_section
@@ -27,7 +28,6 @@ from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFau
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.systems import SYSTEMS, choose_system
-from splitbrain.harness.systems.client import ClientCommand
 from splitbrain.harness.systems.program import SystemVersion
 from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.testing.keywords import define_case

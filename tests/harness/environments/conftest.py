@@ -13,8 +13,8 @@ import pytest
 
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Node
 from splitbrain.harness.environments.docker.node_image import archive_context
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.environments.real.environment import AgentEnvironment
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
 from support import gossip
 from support.leftovers import on_engine

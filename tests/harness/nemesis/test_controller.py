@@ -12,6 +12,7 @@ import pytest
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.liveness import is_down
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
@@ -23,7 +24,6 @@ from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped
 from splitbrain.harness.nemesis.injection import Injection
 from splitbrain.harness.nemesis.targets import NoTargetError, Trigger
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.systems.cluster import Cluster
 from support.synthetic_clusters import requested
 
 NODES = ("n1", "n2", "n3")

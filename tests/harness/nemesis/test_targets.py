@@ -10,6 +10,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from splitbrain.harness.cluster.base import ClusterObservation
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis.targets import (
     TARGET_DESCRIPTIONS,
@@ -19,7 +20,6 @@ from splitbrain.harness.nemesis.targets import (
     choose_nodes,
 )
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.cluster import ClusterObservation
 from support.synthetic_clusters import FIVE, calm, names, random_views, seeds, status, with_nodes
 
 SIZES = {"one", "minority-third", "minority", "majority", "all"}

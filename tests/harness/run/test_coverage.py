@@ -8,11 +8,11 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.definition import define
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.coverage import add_coverage
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.leadership import Leadership
 
 RESULTS = Results(Verdict.VALID, "", {}, {}, [], {}, leader_changes=4, seed=1, version="", command="")
 

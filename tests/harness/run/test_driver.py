@@ -8,10 +8,10 @@ import json
 import pytest
 
 from splitbrain.checkers.history import NEMESIS
-from splitbrain.harness.environments.policy import VIRTUAL_TIME
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import AnyOf, Calls, Limit, Stagger, Template, TimeLimit, clients, nemesis, operations
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
+from splitbrain.harness.nodes.policy import VIRTUAL_TIME
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.history_file import HistoryFile
 

@@ -21,9 +21,9 @@ from splitbrain.harness.replay.artefact import build_artefact, build_replay_test
 from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.node_files import remove_node_data
 from splitbrain.harness.stored_runs.jobs import parse_run_command
-from splitbrain.harness.systems.timeouts import DEFAULT_TIMEOUTS, Timeouts, read_timeouts
 from splitbrain.harness.test import Test
 from splitbrain.harness.testing.keywords import define_case
+from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS, Timeouts, read_timeouts
 from support.quirky_system import call_json, run_json, write_adapter
 
 

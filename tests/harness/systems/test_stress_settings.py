@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.environments.location import NodeLocation
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 

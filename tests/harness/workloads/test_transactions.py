@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Budget, Event, History, System
+from splitbrain.harness.clients.base import Indefinite
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.systems.client import Indefinite
 from splitbrain.harness.workloads import is_served
 from splitbrain.harness.workloads.transactions import ListAppend, RwRegister
 from support import ROOT

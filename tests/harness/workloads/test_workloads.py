@@ -21,17 +21,17 @@ from click.exceptions import Exit
 from splitbrain import Completion, Event, Mismatch, Versioned, Workload, simulate
 from splitbrain.checkers import Budget, History, Verdict
 from splitbrain.harness.checks.coverage import count_overlaps
+from splitbrain.harness.clients import cas_objects
+from splitbrain.harness.clients.base import Indefinite
 from splitbrain.harness.commands.check.command import check_command
 from splitbrain.harness.commands.check.flags import CheckFlags
 from splitbrain.harness.environments.local.environment import LocalEnvironment
-from splitbrain.harness.environments.policy import VIRTUAL_TIME
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.generator.interpreter import Interpreter
+from splitbrain.harness.nodes.policy import VIRTUAL_TIME
 from splitbrain.harness.run.driver import Driver, Worker
 from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.systems.builtin import cas_objects
-from splitbrain.harness.systems.client import Indefinite
 from splitbrain.harness.workloads import WORKLOADS, is_served
 from splitbrain.harness.workloads.pace import Pace
 from support import ROOT

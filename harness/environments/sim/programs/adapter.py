@@ -29,8 +29,8 @@ T = TypeVar("T")
 
 _HARNESS_MODULES: Final = (
     adapter_main.__name__,
-    "splitbrain.harness.systems.cluster",
-    "splitbrain.harness.systems.wrapper",
+    "splitbrain.harness.cluster.base",
+    "splitbrain.harness.clients.wrapper",
 )
 
 
@@ -107,7 +107,7 @@ def _prepare_launch(host: Host, system: System) -> Launch:
 
 
 class RemoteClient:
-    """Implements `systems.client.Client` with a client in the adapter's process."""
+    """Implements `clients.base.Client` with a client in the adapter's process."""
 
     def __init__(self, process: AdapterProcess, number: int, create: Callable[[], object]) -> None:
         self._process, self._number, self._create = process, number, create

@@ -18,24 +18,24 @@ from concurrent.futures import Future
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+from splitbrain.harness.clients.base import Client
+from splitbrain.harness.cluster.custom_faults import FaultMethods
 from splitbrain.harness.environments.base import Connection, Connections, Node
-from splitbrain.harness.environments.location import NodeLocation, attach_runner
 from splitbrain.harness.environments.real import network
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, FIRST_VIRTUAL_FD
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.location import NodeLocation, attach_runner
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.client import Client
 from splitbrain.harness.systems.commands import (
     Commands,
     read_setup_commands,
     read_start_commands,
     read_upgraded_commands,
 )
-from splitbrain.harness.systems.fault_lifecycle import FaultMethods
-from splitbrain.harness.systems.timeouts import Timeouts, read_timeouts
+from splitbrain.harness.timeouts import Timeouts, read_timeouts
 
 SYSTEM, ENVIRONMENT = "system", "environment"
 """The persistent ids under which calls refer to this process's own adapter and connections."""

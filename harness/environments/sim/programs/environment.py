@@ -17,6 +17,9 @@ from msgspec.structs import replace
 from splitbrain.harness.agent.data_files import list_data_paths
 from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
 from splitbrain.harness.agent.stray_data import StrayData
+from splitbrain.harness.cluster.custom_faults import CustomFaultCalls
+from splitbrain.harness.cluster.damage import DamagedNodes
+from splitbrain.harness.cluster.membership import create_members, next_member_name
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
@@ -30,7 +33,6 @@ from splitbrain.harness.environments.base import (
     Pair,
     Shutdown,
 )
-from splitbrain.harness.environments.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.environments.real.runtime import boot_id
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.programs import support
@@ -47,13 +49,11 @@ from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.environments.temporary import MEMORY_DIRECTORY, ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import Commands, defines_upgrade_command, format_commands
-from splitbrain.harness.systems.damage import DamagedNodes
-from splitbrain.harness.systems.fault_lifecycle import CustomFaultCalls
-from splitbrain.harness.systems.membership import create_members, next_member_name
-from splitbrain.harness.systems.timeouts import read_timeouts
+from splitbrain.harness.timeouts import read_timeouts
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")

@@ -16,7 +16,6 @@ from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit, Slowdown
 from splitbrain.harness.agent.panics import MAX_OUTPUT_BYTES, add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.environments.base import DiskSetting, NodeObservation, OutputRange
-from splitbrain.harness.environments.location import NodeLocation, describe_failure, describe_status
 from splitbrain.harness.environments.sim.loop import SimFuture
 from splitbrain.harness.environments.sim.programs.command import PythonCommand, find_executable, parse_command
 from splitbrain.harness.environments.sim.programs.escapes import EscapeError, build_refusal
@@ -25,8 +24,9 @@ from splitbrain.harness.environments.sim.programs.launch import Launch
 from splitbrain.harness.environments.sim.programs.process import Program
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.location import NodeLocation, describe_failure, describe_status
 from splitbrain.harness.systems.commands import Commands
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 
 class ProgramNode:

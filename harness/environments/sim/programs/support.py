@@ -8,9 +8,9 @@ import sys
 from importlib.util import find_spec
 from typing import Final
 
-from splitbrain.harness.environments.capabilities import Capability
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import SUPPORTED_VERSIONS
 from splitbrain.harness.errors import missing_package, needs_linux
+from splitbrain.harness.nodes.capabilities import Capability
 
 CAPABILITIES: Final = frozenset(Capability) - {Capability.MEMORY, Capability.CPU_QUOTA, Capability.PACKET_REPLAY}
 

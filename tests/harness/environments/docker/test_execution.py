@@ -11,7 +11,7 @@ from splitbrain.harness.environments.docker.attach import AttachEnvironment
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import System
 from support.gossip import StaticGossip
 from support.leftovers import on_engine

@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import ClockShift, CpuQuota, DiskCounts, MemoryUse, QueueCounts, Slowdown
+from splitbrain.harness.cluster.base import ClusterObservation
 from splitbrain.harness.environments.base import NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.history import is_proved, unproved_nodes
 from splitbrain.harness.nemesis.injection import Observations
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from splitbrain.harness.systems.cluster import ClusterObservation
 from support.synthetic_clusters import (
     EFFECTIVE,
     FIVE,

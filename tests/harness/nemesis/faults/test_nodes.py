@@ -11,6 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain import NodeStatus, System, simulate
+from splitbrain.harness.cluster.base import ClusterObservation
+from splitbrain.harness.cluster.damage import DamagedNodes
 from splitbrain.harness.definition import define, with_schedule
 from splitbrain.harness.environments.base import Capability, NodeObservation
 from splitbrain.harness.environments.sim.programs import support
@@ -21,8 +23,6 @@ from splitbrain.harness.nemesis.targets import MINORITY_TARGETS, ClusterView
 from splitbrain.harness.options import Options
 from splitbrain.harness.systems.builtin.etcd import Etcd
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.systems.cluster import ClusterObservation
-from splitbrain.harness.systems.damage import DamagedNodes
 from splitbrain.harness.systems.support import changes_singly, find_lacking
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.builtin.etcd import Etcd
 from splitbrain.harness.systems.builtin.postgresql import PostgreSQL
 from splitbrain.harness.systems.builtin.redis import Redis

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.builtin.postgresql import PostgreSQL
 
 

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 
 from splitbrain.checkers.history import Event
+from splitbrain.harness.clients.base import Definite
 from splitbrain.harness.environments.base import CallFailed, ConnectFailed
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.run.driver import Worker
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.systems.client import Definite
 from splitbrain.harness.workloads import WORKLOADS
 
 TIMEOUT_S = 1.0

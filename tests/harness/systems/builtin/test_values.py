@@ -11,7 +11,8 @@ import pytest
 from msgspec import json
 
 from splitbrain import Definite, Indefinite, Mismatch, NodeLocation, Versioned
-from splitbrain.harness.systems.builtin import cas_objects, etcd, postgresql, values
+from splitbrain.harness.clients import cas_objects
+from splitbrain.harness.systems.builtin import etcd, postgresql, values
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.builtin.zookeeper import ZooKeeperClient
 

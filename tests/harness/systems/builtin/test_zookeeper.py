@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.environments.location import NodeLocation
+from splitbrain.harness.cluster.base import _find_lagging_nodes
+from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.builtin import zookeeper
-from splitbrain.harness.systems.cluster import _find_lagging_nodes
 
 NODES = [NodeLocation(f"n{number}", "127.0.0.1", number, "") for number in (1, 2, 3)]
 

@@ -7,12 +7,12 @@ import json
 import msgspec
 import pytest
 
+from splitbrain.harness.clients.base import Indefinite
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import CallFailed, ClockSetting, ConnectFailed
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.systems.client import Indefinite
-from splitbrain.harness.systems.cluster import Cluster
 
 NODES = ("n1", "n2", "n3")
 

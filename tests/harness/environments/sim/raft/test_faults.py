@@ -13,11 +13,11 @@ import pytest
 from msgspec.structs import asdict
 
 from splitbrain.harness.agent.network.shaping import Traffic
+from splitbrain.harness.clients.base import Definite, Indefinite
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import CallFailed, ClockSetting, ConnectFailed, DiskSetting
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.cluster import Cluster
 
 NODES = ("n1", "n2", "n3")
 HOUR_MS = 3_600_000.0

@@ -20,11 +20,11 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.clients import cas_objects
+from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned, is_listed_as_definite
+from splitbrain.harness.clients.threads import ClientLoops, ClientThread, Reply, ReplyTimer, TimedCoroutine
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.builtin import cas_objects
-from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned, is_listed_as_definite
-from splitbrain.harness.systems.threads import ClientLoops, ClientThread, Reply, ReplyTimer, TimedCoroutine
 
 PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError)
 
@@ -93,7 +93,7 @@ class UnrecordableResult(Indefinite):
 
 
 class UserClient:
-    """Implements `systems.client.Client` by calling the methods of the object that `new` returns.
+    """Implements `clients.base.Client` by calling the methods of the object that `new` returns.
 
     An exception of one of the `definite` types proves that the operation did not take effect. Any other exception, or a
     timeout, leaves it indeterminate. The object may then be out of sync with its node, so the next call creates a new

@@ -6,14 +6,14 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 
 import msgspec
 
+from splitbrain.harness.cluster.damage import PATIENCE_S
+from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
-from splitbrain.harness.systems.damage import PATIENCE_S
-from splitbrain.harness.systems.leadership import Leadership
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 _POLL_S = 0.1
 _EXIT_POLL_NS = 2_000_000_000

@@ -15,8 +15,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from numbers import Number
 from typing import Any
 
+from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
 
 MAX_CAS_ATTEMPTS = 10
 CONTENDED = "others were faster"

@@ -13,11 +13,11 @@ from contextlib import suppress
 
 import pytest
 
+from splitbrain.harness.clients.base import Definite, Indefinite
+from splitbrain.harness.clients.threads import ClientLoops, in_client_thread
+from splitbrain.harness.clients.wrapper import UserClient
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.systems.client import Definite, Indefinite
-from splitbrain.harness.systems.threads import ClientLoops, in_client_thread
-from splitbrain.harness.systems.wrapper import UserClient
 from support.waiting import eventually
 
 LONG_S = 60.0

@@ -2,8 +2,8 @@
 
 import pytest
 
+from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.leadership import Leadership
 
 
 def leads(term=0):

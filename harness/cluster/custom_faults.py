@@ -13,14 +13,14 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.clients.threads import in_client_thread
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Connections, Environment, FaultSupervisor, Node
-from splitbrain.harness.environments.location import attach_control
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.location import attach_control
 from splitbrain.harness.systems.base import System, format_error_location
-from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.faults import Fault, SkipFault, create_custom_faults, list_custom_faults
-from splitbrain.harness.systems.threads import in_client_thread
 
 _RETRY_S = 0.5
 _POLL_S = 0.02

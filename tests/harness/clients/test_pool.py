@@ -12,13 +12,13 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Definite, Indefinite, Mismatch, NodeLocation, System, Versioned
+from splitbrain.harness.clients.base import ClientCommand
+from splitbrain.harness.clients.pool import ClientPool
 from splitbrain.harness.definition import define, select_workload
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.replay.trust import with_sensitive_settings
 from splitbrain.harness.systems.builtin.etcd import Etcd
-from splitbrain.harness.systems.client import ClientCommand
-from splitbrain.harness.systems.client_pool import ClientPool
 from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.workloads import WORKLOADS
 from support import ROOT
@@ -300,7 +300,7 @@ def test_a_client_that_stops_answering_is_no_failure_to_recover(tmp_path):
 
 EVERY_OPERATION = """
 import fcntl, json, os, sys
-from splitbrain.harness.systems.builtin.cas_objects import KEYED_TRANSITIONS, TRANSITIONS
+from splitbrain.harness.clients.cas_objects import KEYED_TRANSITIONS, TRANSITIONS
 
 def transact(state, steps):
     results = []

@@ -10,14 +10,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.agent.processes.exec_supervisor import BoundedOutput
+from splitbrain.harness.clients import cas_objects
+from splitbrain.harness.clients.base import ClientCommand, Definite, Indefinite
+from splitbrain.harness.clients.process import ClientGone, ClientProcess, Launch, build_variables
 from splitbrain.harness.environments.base import Connections, Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import CLIENT_LOG
-from splitbrain.harness.systems.builtin import cas_objects
-from splitbrain.harness.systems.client import ClientCommand, Definite, Indefinite
-from splitbrain.harness.systems.client_process import ClientGone, ClientProcess, Launch, build_variables
-from splitbrain.harness.systems.timeouts import describe_setting
+from splitbrain.harness.timeouts import describe_setting
 
 _MIN_RESTART_S = 5.0
 _RESTART_FACTOR = 4
@@ -131,7 +131,7 @@ async def _wait_for_all(futures: Sequence[asyncio.Future[None]], timeout_s: floa
 
 
 class PooledClient:
-    """Implements `systems.client.Client` with a process, which it takes from `idle` if possible and returns there."""
+    """Implements `clients.base.Client` with a process, which it takes from `idle` if possible and returns there."""
 
     def __init__(
         self, pool: ClientPool, idle: list[ClientProcess], plan: Callable[[], Launch], node: Node, timeout_s: float

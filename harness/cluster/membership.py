@@ -12,11 +12,11 @@ from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING
 
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Connections, Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
-from splitbrain.harness.systems.cluster import Cluster
 from splitbrain.harness.systems.support import ADD, REMOVE, changes_singly
 
 if TYPE_CHECKING:
@@ -257,7 +257,7 @@ async def _call_transfer(system: System, connections: Connections, member: str) 
         if iscoroutinefunction(system.transfer):
             result: object = await call()
         else:
-            from splitbrain.harness.systems.threads import in_client_thread
+            from splitbrain.harness.clients.threads import in_client_thread
 
             returned: object = await in_client_thread(call, 2 * _TRANSFER_TIMEOUT_S)
             result = await returned if iscoroutine(returned) else returned
@@ -270,7 +270,7 @@ async def _call_member_method(system: System, connections: Connections, method: 
     """Call `add_member` or `remove_member` in a thread. Return how it failed, or None if it has succeeded."""
     import asyncio
 
-    from splitbrain.harness.systems.threads import ClientThread
+    from splitbrain.harness.clients.threads import ClientThread
 
     function: Callable[..., object] = getattr(system, method)
     arguments = connections.location(node), [connections.location(name) for name in connections.nodes]

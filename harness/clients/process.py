@@ -15,9 +15,9 @@ from typing import Any, Literal, NamedTuple, cast
 import msgspec
 from msgspec import UNSET
 
-from splitbrain.harness.environments.location import NodeLocation, describe_status
+from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.escape import short
-from splitbrain.harness.systems.client import Definite, Indefinite, Mismatch, Versioned
+from splitbrain.harness.nodes.location import NodeLocation, describe_status
 from splitbrain.harness.tether import kill_group, tether
 from splitbrain.harness.untrusted import Integer
 
