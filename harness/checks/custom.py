@@ -12,9 +12,10 @@ from typing import Any
 from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
-from splitbrain.harness.environments.base import Connections, Environment, Node
+from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.systems import checks
 from splitbrain.harness.systems.base import System
 

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from splitbrain.checkers.raft.check import check_invariants
 from splitbrain.harness.checks.outcome import Check, Failure, broken_invariants, crashed_check, failed_check
-from splitbrain.harness.environments.base import Node, Origin
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.nodes.runtime import Origin
 
 
 def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | None = None) -> Check:

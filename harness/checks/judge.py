@@ -30,12 +30,12 @@ from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.points import describe_missed_point, list_point_rows, name_point
 from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
 from splitbrain.harness.environments import ENVIRONMENTS
-from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nemesis.option import format_fault, list_alternatives
 from splitbrain.harness.nemesis.selection import is_skipped, select_layers
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.stored_runs.legacy import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.checks import HasCaveats

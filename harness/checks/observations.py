@@ -13,8 +13,9 @@ from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.cluster.leadership import Leadership
-from splitbrain.harness.environments.base import Node, Origin, OutputRange
+from splitbrain.harness.environments.base import Node, OutputRange
 from splitbrain.harness.nemesis.impact import Second
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.systems.program import Program
 
 

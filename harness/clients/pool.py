@@ -13,9 +13,9 @@ from splitbrain.harness.agent.processes.exec_supervisor import BoundedOutput
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import ClientCommand, Definite, Indefinite
 from splitbrain.harness.clients.process import ClientGone, ClientProcess, Launch, build_variables
-from splitbrain.harness.environments.base import Connections, Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.runtime import Connections, Node
 from splitbrain.harness.store import CLIENT_LOG
 from splitbrain.harness.timeouts import describe_setting
 

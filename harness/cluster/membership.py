@@ -13,9 +13,10 @@ from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING
 
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import Connections, Environment, Node
+from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.support import ADD, REMOVE, changes_singly
 
@@ -28,17 +29,6 @@ _RETRY_DELAY_S = 0.1
 _CALL_DELAY_S = 0.25
 _MAX_WAITS_FOR_LATE_CALLS = 2
 _EXCUSE = "removed"
-
-
-def member_node(member: str) -> Node:
-    """Return the node at which a member runs."""
-    return member.partition("/")[0]
-
-
-def next_member_name(member: str) -> str:
-    """Return the name of the next member at the same node."""
-    node, _, number = member.partition("/")
-    return f"{node}/{int(number or 1) + 1}"
 
 
 def create_members(environment: Environment, system: System) -> Members:

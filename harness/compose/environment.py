@@ -36,7 +36,7 @@ from splitbrain.harness.compose.startup import (
     is_restarted,
 )
 from splitbrain.harness.compose.system import ComposeSystem
-from splitbrain.harness.environments.base import Capability, Connections, Node
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, kill_commands
@@ -45,6 +45,7 @@ from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADL
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.store import HELPER_LOGS
 from splitbrain.harness.timeouts import describe_setting
 

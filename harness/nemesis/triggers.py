@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from random import Random
 
-from splitbrain.harness.environments.base import FaultActions, Future
+from splitbrain.harness.environments.base import FaultActions
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
@@ -24,6 +24,7 @@ from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
 from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, TraceWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
+from splitbrain.harness.nodes.runtime import Future
 
 _TRIGGER_TIMEOUT_S = 2.0
 """How long a scheduled triggered fault waits for its trace event or its log line."""

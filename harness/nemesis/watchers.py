@@ -6,10 +6,11 @@ from collections import deque
 from collections.abc import Callable, Collection
 from random import Random
 
-from splitbrain.harness.environments.base import FaultActions, Future, Node
+from splitbrain.harness.environments.base import FaultActions, Node
 from splitbrain.harness.environments.points import CrashPoints, PointWatch
 from splitbrain.harness.nemesis.faults.events import ANY, FOLLOW_UPS, RARE_EVENTS
 from splitbrain.harness.nemesis.targets import Trigger
+from splitbrain.harness.nodes.runtime import Future
 
 _MAX_DELAY_S = 0.002
 """The maximum delay after a trace event. Most delays are far shorter, since a message or an fsync takes under a

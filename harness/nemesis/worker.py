@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.environments.base import Runtime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
@@ -29,6 +28,7 @@ from splitbrain.harness.nemesis.history import (
     stop_operation,
 )
 from splitbrain.harness.nemesis.targets import Trigger
+from splitbrain.harness.nodes.runtime import Runtime
 
 _POLL_S = 0.1
 _PENDING_UNDO_TIMEOUT_S = 10.0

@@ -175,6 +175,17 @@ class NodeLocation(msgspec.Struct, frozen=True, dict=True):
         return control(method, *arguments)
 
 
+def member_node(member: str) -> str:
+    """Return the node at which a member runs."""
+    return member.partition("/")[0]
+
+
+def next_member_name(member: str) -> str:
+    """Return the name of the next member at the same node."""
+    node, _, number = member.partition("/")
+    return f"{node}/{int(number or 1) + 1}"
+
+
 def attach_runner(location: NodeLocation, runner: CommandRunner) -> NodeLocation:
     """Return a copy of the location whose `run` uses the runner."""
     copy = msgspec.structs.replace(location)

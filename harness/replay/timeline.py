@@ -23,11 +23,11 @@ from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import logs
-from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.environments.sim.programs.output import PrintedLine, read_printed_lines
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults.events import EventFault, correct_delay
 from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PRINTED_LINES
 from splitbrain.harness.stored_runs.run import SavedResults, SavedTest, convert_or_none, read_results, read_test

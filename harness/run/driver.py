@@ -19,10 +19,10 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.clients.base import Client, Definite
-from splitbrain.harness.environments.base import Future, Runtime
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.generator.context import Later, Thread
 from splitbrain.harness.generator.interpreter import Completion, Done, Interpreter
+from splitbrain.harness.nodes.runtime import Future, Runtime
 from splitbrain.harness.run.history_file import HistoryFile
 
 Handler = Callable[[Event], Awaitable[Completion]]

@@ -196,7 +196,9 @@ class Session:
         if not await self._form(cluster):
             return None
         self.observations.leadership = cluster.leadership
-        self.observations.programs = programs = await find_programs(self.environment, self.system)
+        self.observations.programs = programs = await find_programs(
+            self.environment, self.system, self.environment.is_formed
+        )
         self.observations.system_version = self._version.describe(programs, [*self.environment.images.values()])
         if self._policy.watches_exits:
             self.environment.spawn(self._exit_watch.poll_forever())

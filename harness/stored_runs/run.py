@@ -19,9 +19,9 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.exercised import PointRow
-from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.options import RANDOM_TUNING, Options, declare
 from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
 from splitbrain.harness.signature import Identity, Signature, all_signatures, legacy_signature, signature_of

@@ -23,9 +23,9 @@ from typing import ClassVar
 
 import msgspec
 
-from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import needs_linux
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.runtime import Connections, Node
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 
@@ -67,14 +67,17 @@ class InstalledSystem(System, ABC):
         return ""
 
 
-async def find_programs(environment: Environment, system: System) -> dict[Node, Program]:
-    """Return the program of each node that tells its version. The cluster must be healthy."""
+async def find_programs(environment: Connections, system: System, is_formed: bool) -> dict[Node, Program]:
+    """Return the program of each node that tells its version. The cluster must be healthy.
+
+    A cluster that `is_formed` was started by others, not by the adapter's `command`.
+    """
     if not isinstance(system, InstalledSystem):
         return {}
     from splitbrain.harness.clients.threads import in_client_thread  # simulated runs need no threads
 
     locations = {node: environment.location(node) for node in environment.nodes}
-    runs_command = not (environment.is_formed or system.service or system.image)
+    runs_command = not (is_formed or system.service or system.image)
 
     def inspect(node: NodeLocation) -> Program:
         path = system.locate_program(node, list(locations.values())) if runs_command else ""

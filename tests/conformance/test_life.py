@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.base import CallFailed, Capability, ConnectFailed
+from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.systems.builtin.raft import Raft
 from support.environment_setup import EVERYWHERE, NODES, SSH_CONTAINERS, Ground
 from support.scenario_cluster import STATUS, Fields, Stage, ask

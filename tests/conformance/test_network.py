@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from splitbrain.harness.environments.base import CallFailed, Grudge, Node
+from splitbrain.harness.environments.base import Grudge, Node
+from splitbrain.harness.nodes.runtime import CallFailed
 from support.environment_setup import NODES
 from support.scenario_cluster import READ, Stage, isolated
 

@@ -16,13 +16,14 @@ from typing import TYPE_CHECKING, ClassVar
 
 import pytest
 
-from splitbrain.harness.environments.base import Connection, Environment, Node
+from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.resources import RUN_LABEL
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.real.tasks import run_program
 from splitbrain.harness.environments.sim.programs.environment import ProgramEnvironment
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.nodes.runtime import Connection
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.builtin.raft import Raft

@@ -8,8 +8,9 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Environment, Node
+from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.systems.base import System
 
 _PROGRAM = """

@@ -14,16 +14,8 @@ import pytest
 
 from splitbrain.harness.clients.base import Definite, Indefinite
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import (
-    CallFailed,
-    Capability,
-    ConnectFailed,
-    Connection,
-    Environment,
-    Grudge,
-    Node,
-    NodeObservation,
-)
+from splitbrain.harness.environments.base import Capability, Environment, Grudge, Node, NodeObservation
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed, Connection
 from splitbrain.harness.systems.builtin.raft import Raft, RaftClient
 from support.environment_setup import NODES, Ground
 

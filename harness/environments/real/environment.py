@@ -28,14 +28,13 @@ from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ip
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE
-from splitbrain.harness.cluster.custom_faults import CustomFaultCalls, FaultMethods
+from splitbrain.harness.cluster.custom_faults import CustomFaultCalls
 from splitbrain.harness.cluster.damage import DamagedNodes
-from splitbrain.harness.cluster.membership import create_members, next_member_name
+from splitbrain.harness.cluster.membership import create_members
 from splitbrain.harness.environments import clock_modes
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
-    Connection,
     DiskSetting,
     Environment,
     Grudge,
@@ -62,7 +61,9 @@ from splitbrain.harness.nodes.location import (
     attach_runner,
     describe_failure,
     describe_status,
+    next_member_name,
 )
+from splitbrain.harness.nodes.runtime import Connection
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
     Commands,
@@ -73,6 +74,7 @@ from splitbrain.harness.systems.commands import (
     read_start_commands,
     read_upgraded_commands,
 )
+from splitbrain.harness.systems.fault_methods import FaultMethods
 from splitbrain.harness.systems.support import changes_singly
 from splitbrain.harness.timeouts import describe_setting
 

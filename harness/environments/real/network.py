@@ -12,7 +12,8 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 
 from splitbrain.harness.agent.network.addresses import Addresses
-from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Node
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 
 _LENGTH = struct.Struct(">I")
 _MAX_FRAME_BYTES = 64 << 20

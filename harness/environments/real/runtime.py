@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from splitbrain.harness.environments.base import Future, Origin, Runtime
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted
+from splitbrain.harness.nodes.runtime import Future, Origin, Runtime
 
 T = TypeVar("T")
 _GRACE_S = 4.0

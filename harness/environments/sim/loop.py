@@ -12,8 +12,8 @@ from collections.abc import Callable, Coroutine, Generator
 from heapq import heappop, heappush
 from typing import Any, TypeVar
 
-from splitbrain.harness.environments.base import Runtime
 from splitbrain.harness.nodes.policy import VIRTUAL_TIME
+from splitbrain.harness.nodes.runtime import Runtime
 
 Action = Callable[[Any], None]
 

@@ -13,12 +13,12 @@ from collections.abc import Collection, Mapping
 from random import Random
 
 from splitbrain.harness.cluster.base import ClusterObservation
-from splitbrain.harness.cluster.membership import member_node
 from splitbrain.harness.environments.base import Capability, FaultActions, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nodes.location import member_node
 
 
 class ChangedMembers(Injection, frozen=True):

@@ -24,9 +24,9 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.logs import find_cited_line
-from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.replay.timeline import read_fault_rows, timeline, violation_s

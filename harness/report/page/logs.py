@@ -15,8 +15,8 @@ import msgspec
 
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.logs import CitedLine, find_printed_s
-from splitbrain.harness.environments.base import Origin
 from splitbrain.harness.environments.sim.programs.output import read_printed_lines
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.report.page.charts import Period
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
 from splitbrain.harness.run.monitors import StatusSample, find_log_offset

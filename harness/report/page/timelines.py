@@ -9,7 +9,7 @@ from typing import TypeVar
 
 import msgspec
 
-from splitbrain.harness.environments.base import Origin
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.report.page.charts import ClockErrorPeriod, Leadership, NodeTimeline, Outage, Period, Point
 from splitbrain.harness.run.monitors import StatusSample
 

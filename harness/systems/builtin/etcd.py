@@ -15,8 +15,8 @@ from msgspec import Struct, field, json
 
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Mismatch, Versioned
-from splitbrain.harness.environments.base import Connections
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import decode_stored

@@ -25,9 +25,8 @@ from msgspec import UNSET, UnsetType
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Client, Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.clients.cas_objects import CONTENDED, MAX_CAS_ATTEMPTS
-from splitbrain.harness.cluster.membership import member_node
-from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Connection, Connections, Node
-from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation, member_node
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed, Connection, Connections, Node
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
 from splitbrain.harness.systems.builtin.raft_tuning import (
     DIFFERENT_IF_SIMULATED,

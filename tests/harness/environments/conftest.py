@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.environments.base import CallFailed, ConnectFailed, Node
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker.node_image import archive_context
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.systems.base import System
 from support import gossip
 from support.leftovers import on_engine

@@ -12,10 +12,10 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.definition import node_names
-from splitbrain.harness.environments.base import ConnectFailed
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.option import parse_nemesis
+from splitbrain.harness.nodes.runtime import ConnectFailed
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.builtin.raft import Raft

@@ -19,14 +19,14 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.clients.base import Client
-from splitbrain.harness.cluster.custom_faults import FaultMethods
-from splitbrain.harness.environments.base import Connection, Connections, Node
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.real import network
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, FIRST_VIRTUAL_FD
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation, attach_runner
+from splitbrain.harness.nodes.runtime import Connection, Connections
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
@@ -35,6 +35,7 @@ from splitbrain.harness.systems.commands import (
     read_start_commands,
     read_upgraded_commands,
 )
+from splitbrain.harness.systems.fault_methods import FaultMethods
 from splitbrain.harness.timeouts import Timeouts, read_timeouts
 
 SYSTEM, ENVIRONMENT = "system", "environment"

@@ -19,16 +19,13 @@ from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
 from splitbrain.harness.agent.stray_data import StrayData
 from splitbrain.harness.cluster.custom_faults import CustomFaultCalls
 from splitbrain.harness.cluster.damage import DamagedNodes
-from splitbrain.harness.cluster.membership import create_members, next_member_name
+from splitbrain.harness.cluster.membership import create_members
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
-    Connection,
-    Connections,
     DiskSetting,
     Node,
     NodeObservation,
-    Origin,
     OutputRange,
     Pair,
     Shutdown,
@@ -49,7 +46,8 @@ from splitbrain.harness.environments.sim.recording import CLIENTS, Recording
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.environments.temporary import MEMORY_DIRECTORY, ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, next_member_name
+from splitbrain.harness.nodes.runtime import Connection, Connections, Origin
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import Commands, defines_upgrade_command, format_commands

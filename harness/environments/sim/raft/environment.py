@@ -18,19 +18,8 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import DiskCounts, ProcessExit, Slowdown
 from splitbrain.harness.cluster.damage import DamagedNodes
-from splitbrain.harness.cluster.membership import Members, next_member_name
-from splitbrain.harness.environments.base import (
-    CallFailed,
-    Capability,
-    ClockSetting,
-    ConnectFailed,
-    Connection,
-    Connections,
-    DiskSetting,
-    Node,
-    NodeObservation,
-    Shutdown,
-)
+from splitbrain.harness.cluster.membership import Members
+from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Node, NodeObservation, Shutdown
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, SimRuntime, Timeout
 from splitbrain.harness.environments.sim.network import SimNetwork
@@ -38,8 +27,9 @@ from splitbrain.harness.environments.sim.raft.recorder import RecordedServer, no
 from splitbrain.harness.environments.sim.raft.server import TICK_NS, ReplyCallback, SimServer
 from splitbrain.harness.environments.sim.recording import Recording
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, next_member_name
 from splitbrain.harness.nodes.policy import IN_PROCESS
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed, Connection, Connections
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.systems.builtin.raft_tuning import SEGMENT_SIZES, SIMULATED_DEFAULTS

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from splitbrain.harness.cluster.membership import member_node
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
@@ -28,6 +27,7 @@ from splitbrain.harness.environments.sim.raft.text import (
     name_message,
 )
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Recording, Step, StepKind
+from splitbrain.harness.nodes.location import member_node
 from splitbrain.raft_impl import types
 from splitbrain.raft_impl.codec import decode_answer, decode_incoming
 from splitbrain.raft_impl.node import Node as RaftNode

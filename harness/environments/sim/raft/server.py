@@ -12,12 +12,12 @@ from functools import partial
 from random import Random
 
 from splitbrain.harness.agent.measurements import ProcessExit
-from splitbrain.harness.cluster.membership import member_node
 from splitbrain.harness.environments.base import ClockSetting, Node
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.raft.disk import PowerFailedError, SimDisk
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.location import member_node
 from splitbrain.raft_impl.clock import NodeClock, Ticker
 from splitbrain.raft_impl.codec import FrameError, decode_incoming, decode_message, encode
 from splitbrain.raft_impl.node import Node as RaftNode

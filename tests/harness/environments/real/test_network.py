@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from splitbrain.harness.environments.base import CallFailed, ConnectFailed
 from splitbrain.harness.environments.real.network import connect
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 
 
 def converse(serve, talk):

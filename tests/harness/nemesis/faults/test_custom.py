@@ -10,7 +10,6 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from splitbrain import Check, Fault, FaultWindow, System
-from splitbrain.harness.cluster.custom_faults import _convert_to_json
 from splitbrain.harness.definition import define, with_schedule
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
@@ -19,6 +18,7 @@ from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_
 from splitbrain.harness.nemesis.selection import select_possible_faults
 from splitbrain.harness.options import Options
 from splitbrain.harness.shrink.original import _drop_triggers
+from splitbrain.harness.systems.fault_methods import _convert_to_json
 from splitbrain.harness.untrusted import decode
 from splitbrain.harness.validation import validate_test
 from support import SUPPORT

@@ -11,12 +11,12 @@ from splitbrain import simulate
 from splitbrain.checkers.raft.check import check_invariants
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.cluster.membership import member_node, next_member_name
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped, is_proved
+from splitbrain.harness.nodes.location import member_node, next_member_name
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import names, requested

@@ -9,9 +9,10 @@ import pytest
 
 from splitbrain.harness.clients.base import Indefinite
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import CallFailed, ClockSetting, ConnectFailed
+from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.systems.builtin.raft import Raft
 
 NODES = ("n1", "n2", "n3")

@@ -15,8 +15,9 @@ from msgspec.structs import asdict
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.clients.base import Definite, Indefinite
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import CallFailed, ClockSetting, ConnectFailed, DiskSetting
+from splitbrain.harness.environments.base import ClockSetting, DiskSetting
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
 from splitbrain.harness.systems.builtin.raft import Raft
 
 NODES = ("n1", "n2", "n3")
