@@ -106,7 +106,7 @@ class Bench:
 
     async def _faults(self, seed: int, repeat: int) -> list[Measurement]:
         name, random = self._environment.name, Random(seed)
-        controller = FaultController(self._environment, self._cluster, self.ledger, Random(f"{seed}/targets"))
+        controller = FaultController(self._cluster, self.ledger, Random(f"{seed}/targets"))
         faults, skipped = select_possible_faults(parse_nemesis("all", 1.0), self._environment.capabilities, name)
         kinds = [kind for fault in faults if not fault.fault.is_triggered for kind in kinds_of(fault)] * repeat
         measured = [Measurement(kind, name, LACKING, reason) for kind, reason in skipped.items()]

@@ -64,11 +64,13 @@ class _UnrecoveredNodes(Sequence[NodeLocation]):
 
 
 async def run_custom_checks(
-    system: System, environment: Environment, events: Sequence[Event], run: Path, has_recovered: bool
+    system: System, environment: Environment, events: Sequence[Event], run: Path, live: Sequence[Node] | None
 ) -> dict[str, Check]:
-    """Fetch the logs to `run`, run the system's checks one after the other, and return their rows by name."""
+    """Fetch the logs to `run`, run the system's checks one after the other, and return their rows by name.
+
+    `live` are the nodes of the recovered cluster; None if it has not recovered.
+    """
     await environment.fetch(run)
-    live = [node for node in environment.nodes if node not in environment.damaged.absent] if has_recovered else None
     return await environment.call_adapter(_run_checks, system, environment, events, run, live)
 
 

@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 import msgspec
 
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS, ProcessExit
+from splitbrain.harness.cluster.excuses import Excuses
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
@@ -62,9 +63,9 @@ class Exit(msgspec.Struct, frozen=True):
 class ExitMonitor:
     """Collects the exits of an environment's nodes in `exits`."""
 
-    def __init__(self, environment: Environment) -> None:
+    def __init__(self, environment: Environment, excuses: Excuses) -> None:
         self.exits: list[Exit] = []
-        self._environment = environment
+        self._environment, self._excuses = environment, excuses
         self._seen_counts: Counter[tuple[Node, int, int]] = Counter()
         self._last_poll_ns = 0
 
@@ -78,7 +79,7 @@ class ExitMonitor:
         """Append the exits since the last poll to `exits`."""
         environment = self._environment
         since_ns, began_ns = self._last_poll_ns, environment.now_ns()
-        exits = await environment.on_all(environment.nodes, environment.excuses.list_unexcused_exits)
+        exits = await environment.on_all(environment.nodes, self._excuses.list_unexcused_exits)
         for node, endings in exits.items():
             # Exits are told apart by pid and status, since systemd forgets old ones. All containers have pid 0.
             counts: Counter[tuple[Node, int, int]] = Counter()

@@ -51,7 +51,7 @@ class RunObservations(msgspec.Struct):
     - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
-    - `excused_output`: what each node printed during disk errors, or while it was excused (`environments.excuses`).
+    - `excused_output`: what each node printed during disk errors, or while it was excused (`cluster.excuses`).
     - `absent`: the damaged nodes that did not work in the healed cluster.
     - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
     - `stray_data`: where a node keeps data that the power failures did not reach.

@@ -6,21 +6,22 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 
 import msgspec
 
-from splitbrain.harness.cluster.damage import PATIENCE_S
+from splitbrain.harness.cluster.custom_faults import CustomFaults
+from splitbrain.harness.cluster.damage import PATIENCE_S, DamagedNodes
 from splitbrain.harness.cluster.leadership import Leadership
+from splitbrain.harness.cluster.membership import Members, SingleMembers
+from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import without_details
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
+from splitbrain.harness.systems.support import changes_singly
 from splitbrain.harness.timeouts import describe_setting
 
 _POLL_S = 0.1
 _EXIT_POLL_NS = 2_000_000_000
 """How often an unhealthy cluster is searched for a node that is gone."""
-
-_MAX_TRAFFIC_SAMPLES = 4
-"""Together they take longer than the default operation timeout, after which a blocked client sends again."""
 
 MUST_STAY_IN_FOREGROUND = "`command` must stay in the foreground"
 """The hint for an adapter whose command starts a daemon and exits."""
@@ -41,7 +42,7 @@ class ClusterObservation(msgspec.Struct, frozen=True):
     """A snapshot of a cluster.
 
     `nodes` has the environment's observation of each node. `statuses` has the reports of the nodes that were asked and
-    answered. `heard` has the links on which a probe arrived. `members` is `MemberActions.joined_nodes`.
+    answered. `heard` has the links on which a probe arrived. `members` is `Members.joined_nodes`.
     """
 
     time_ns: int
@@ -66,41 +67,14 @@ class ClusterObservation(msgspec.Struct, frozen=True):
         return max((status.term for status in self.statuses.values()), default=0)
 
 
-class Cluster(msgspec.Struct):
-    """The nodes of an environment, and the system that runs on them."""
+class Cluster(LiveNodes):
+    """The live nodes with their members, damaged nodes and custom faults. Each run has one, on which faults act."""
 
-    environment: Environment
-    system: System
-    leadership: Leadership = msgspec.field(default_factory=Leadership)
-    _is_quiet: bool = False
-
-    async def find_nodes_with_clients(self) -> frozenset[Node]:
-        """Return the nodes that clients are using; all nodes if clients send too little to tell.
-
-        Requests for a status wait meanwhile, since their packets look like those of a client.
-        """
-        self._is_quiet = True
-        try:
-            for _ in range(_MAX_TRAFFIC_SAMPLES):
-                if nodes := await self.environment.find_nodes_with_clients():
-                    return nodes
-            return frozenset(self.environment.nodes)
-        finally:
-            self._is_quiet = False
-
-    async def statuses(self, nodes: Sequence[Node] | None = None) -> dict[Node, NodeStatus]:
-        """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
-
-        async def ask(node: Node) -> NodeStatus | None:
-            connections, system = self.environment.admin_connections, self.system
-            return await connections.call_adapter(system.ask_status, connections, node, system.status_timeout_s)
-
-        while self._is_quiet:
-            await self.environment.sleep(_POLL_S)
-        answers = await self.environment.on_all(self.environment.nodes if nodes is None else nodes, ask)
-        statuses = {node: status for node, status in answers.items() if isinstance(status, NodeStatus)}
-        self.leadership.observe(statuses)
-        return statuses
+    def __init__(self, environment: Environment, system: System) -> None:
+        super().__init__(environment, system)
+        self.members = (SingleMembers if changes_singly(system) else Members)(self)
+        self.damaged = DamagedNodes(self, self.members)
+        self.custom_faults = CustomFaults(self)
 
     async def observe(self, asked: Sequence[Node] | None = None) -> ClusterObservation:
         """Return an observation of all nodes, with the status of those in `asked` (all by default) that are running.
@@ -110,7 +84,7 @@ class Cluster(msgspec.Struct):
         """
         environment = self.environment
         nodes = await environment.on_all(environment.nodes, environment.observe)
-        members = environment.members.joined_nodes  # now, because it must not be older than the names of the members
+        members = self.members.joined_nodes  # now, because it must not be older than the names of the members
         running = [
             node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
         ]
@@ -127,7 +101,7 @@ class Cluster(msgspec.Struct):
         for attempt in (self._check_health,) if self.environment.is_formed else (self._join, self._check_health):
             while (problem := await attempt()) is not None:
                 if (exits := await self._describe_exits()) and not await self.environment.restart_exited(
-                    is_startup=True
+                    self.environment.nodes, is_startup=True
                 ):
                     return f"the cluster did not form: {'; '.join([*exits, *await self._find_daemon_hints()])}"
                 diagnosis = await diagnose(problem) if diagnose is not None else None
@@ -169,12 +143,12 @@ class Cluster(msgspec.Struct):
 
         Returns None on success, or the problem after `limit_s`, or as soon as a node is gone for good. Raises
         `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault. Damaged nodes
-        that refuse to work are left out, and noted in `DamageActions.absent`.
+        that refuse to work are left out, and noted in `DamagedNodes.absent`.
         """
         nodes, target_by_term = self.environment.nodes, dict[int, int]()
         deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
         next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
-        damaged, patient_until_ns = self.environment.damaged, self.environment.now_ns() + int(PATIENCE_S * 1e9)
+        damaged, patient_until_ns = self.damaged, self.environment.now_ns() + int(PATIENCE_S * 1e9)
 
         def find_problem(absent: Collection[Node]) -> str | None:
             damaged.absent, others = absent, {node: status for node, status in statuses.items() if node not in absent}
@@ -186,18 +160,18 @@ class Cluster(msgspec.Struct):
             if (problem := find_problem(())) is None:
                 return None
             if (behind := damaged.find_behind(statuses)) and (
-                self.environment.now_ns() >= min(patient_until_ns, deadline_ns)
-                or not await self.environment.is_any_running(behind)
+                self.environment.now_ns() >= min(patient_until_ns, deadline_ns) or not await self.is_any_running(behind)
             ):
                 if (remaining := find_problem(behind) if len(behind) < len(nodes) else problem) is None:
                     return None
                 damaged.absent, problem = behind, remaining
-                if damaged.find_obstacle() and not await self.environment.is_any_running(behind):
+                if damaged.find_obstacle() and not await self.is_any_running(behind):
                     deadline_ns = 0
             if self.environment.now_ns() >= next_look_ns:
                 next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
                 is_lost = await self._has_lost_node([node for node in nodes if node not in (*statuses, *damaged.nodes)])
-                if not await self.environment.restart_exited() and is_lost:
+                intact = [node for node in nodes if node not in damaged.nodes]
+                if not await self.environment.restart_exited(intact) and is_lost:
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
                 return Problem.combine(

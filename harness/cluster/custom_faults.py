@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import Environment, FaultSupervisor, Node
+from splitbrain.harness.cluster.nodes import LiveNodes
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.faults import SkipFault, list_custom_faults
 
 _RETRY_S = 0.5
 _POLL_S = 0.02
+
+
+class FaultSupervisor(Protocol):
+    """What the nemesis provides to the custom faults that stop and start nodes."""
+
+    def find_holder(self, node: Node) -> str | None:
+        """Return the built-in fault that controls the node's processes, if any."""
+
+    def record_shutdown(self, node: Node) -> Callable[[], None]:
+        """Note in the undo log that the node is being stopped. Return a function that marks this as undone."""
 
 
 class _Pending(msgspec.Struct):
@@ -32,28 +41,27 @@ class _Hold(msgspec.Struct):
     mark_started: Callable[[], None] | None = None
 
 
-class CustomFaultCalls:
-    """The custom faults of one run; see `CustomFaultActions`.
+class CustomFaults:
+    """The custom faults of one run, by name.
 
     `stop` runs in the background. It may need a node that another fault has killed or paused, and the nemesis must
     remain free to end that fault.
     """
 
-    def __init__(
-        self, environment: Environment, system: System, call: Callable[[str, str, Node], Awaitable[object]]
-    ) -> None:
-        """`call` leads to `FaultMethods.call`."""
+    def __init__(self, cluster: LiveNodes) -> None:
         self.supervisor: FaultSupervisor | None = None
-        self._environment = environment
-        self._cluster = Cluster(environment, system)
-        self._call = call
-        self._crashing = {name for name, fault in list_custom_faults(system).items() if fault.may_crash is True}
+        self._cluster, self._environment = cluster, cluster.environment
+        self._crashing = {name for name, fault in list_custom_faults(cluster.system).items() if fault.may_crash is True}
         self._holds: dict[Node, _Hold] = {}
         self._pending: dict[tuple[str, Node], _Pending] = {}
         self._deadline_ns: int | None = None
         """When to stop retrying. It is set once no further fault may start."""
 
     async def start(self, name: str, node: Node) -> object:
+        """Start the fault at the node, and return its evidence as JSON, or the `SkipFault` that it has raised.
+
+        Raises `EnvironmentFailure` if it has no evidence.
+        """
         if self._deadline_ns is not None:
             raise EnvironmentFailure("the run is over")
         self._pending[name, node] = _Pending()
@@ -64,11 +72,13 @@ class CustomFaultCalls:
         return result
 
     def stop(self, name: str, node: Node) -> None:
+        """Begin to stop the fault at the node, if it was started there. Returns immediately."""
         if (pending := self._pending.get((name, node))) is not None and not pending.is_stopping:
             pending.is_stopping = True
             self._environment.spawn(self._stop_with_retries(name, node, pending))
 
     def find_unfinished_stop(self, name: str) -> str | None:
+        """Describe a `stop` that is still under way, or return None. Raises `EnvironmentFailure` if one has failed."""
         entries = {node: pending for (fault, node), pending in self._pending.items() if fault == name}
         if stopping := [node for node, pending in entries.items() if pending.is_stopping]:
             return f"`stop` has not succeeded at {', '.join(stopping)}"
@@ -77,6 +87,7 @@ class CustomFaultCalls:
         return None
 
     async def finish(self, limit_s: float) -> Mapping[str, str]:
+        """Stop all faults and refuse new ones, retrying for up to `limit_s`. Return the error of each that remains."""
         self._deadline_ns = self._environment.now_ns() + int(limit_s * 1e9)
         for name, node in list(self._pending):
             self.stop(name, node)
@@ -85,6 +96,7 @@ class CustomFaultCalls:
         return {name: str(pending.error) for (name, _), pending in self._pending.items()}
 
     def reopen(self) -> None:
+        """Let faults start again after `finish`, for another round of a scenario."""
         self._deadline_ns = None
 
     @property
@@ -93,7 +105,11 @@ class CustomFaultCalls:
 
     @property
     def held_nodes(self) -> Collection[Node]:
+        """The nodes that a fault keeps down, or may crash."""
         return self._holds.keys()
+
+    async def _call(self, name: str, method: str, node: Node) -> object:
+        return await self._cluster.programs.call_fault(name, method, node, self.control)
 
     async def _stop_with_retries(self, name: str, node: Node, pending: _Pending) -> None:
         """Call `stop` until it succeeds or the deadline has passed. Any other fault may be why it fails until then."""
@@ -130,7 +146,7 @@ class CustomFaultCalls:
         if not any(fault == name for fault, _ in self._pending):
             raise EnvironmentFailure(f"node.{method}: the fault {name} has ended")
         if method in ("read_file", "write_file"):
-            return await getattr(environment, method)(node, *arguments)
+            return await getattr(self._cluster.programs, method)(node, *arguments)
         hold = self._holds.get(node)
         holder = hold.fault if hold else self.supervisor and self.supervisor.find_holder(node)
         if method == "start":  # another fault will start the node itself
@@ -151,7 +167,7 @@ class CustomFaultCalls:
     async def _hold(self, name: str, node: Node) -> _Hold:
         hold = self._holds.setdefault(node, _Hold(name))
         if name in self._crashing:
-            await self._environment.excuses.begin(node, name)
+            await self._cluster.excuses.begin(node, name)
         return hold
 
     def _list_held(self, name: str) -> list[Node]:
@@ -173,6 +189,6 @@ class CustomFaultCalls:
         if name in self._crashing:
             if not await self._cluster.statuses([node]):  # it may be about to refuse what `stop` has since repaired
                 await self._environment.kill(node)
-            await self._environment.excuses.end(node, name)
+            await self._cluster.excuses.end(node, name)
         await self._start_node(name, node)
         self._holds.pop(node, None)

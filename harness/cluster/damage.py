@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from splitbrain.harness.environments.base import Capability, Environment, Node, NodeObservation
+from splitbrain.harness.cluster.membership import Members
+from splitbrain.harness.cluster.nodes import LiveNodes
+from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.support import find_lacking
@@ -20,10 +22,11 @@ _POLL_S = 0.1
 
 
 class DamagedNodes:
-    """The damaged nodes of one cluster; see `DamageActions`."""
+    """The damaged nodes of one cluster."""
 
-    def __init__(self, environment: Environment, system: System) -> None:
-        self._environment, self._system = environment, system
+    def __init__(self, cluster: LiveNodes, members: Members) -> None:
+        self._cluster, self._environment, self._system = cluster, cluster.environment, cluster.system
+        self._members, members.on_replaced = members, self._forget
         self._targets: dict[Node, int | None] = {}
         """The index that each node's log must reach. It is known once all other nodes have reported theirs."""
         self._caught_up: set[Node] = set()
@@ -57,10 +60,10 @@ class DamagedNodes:
         environment = self._environment
         while node in self._starting:
             try:
-                await environment.excuses.begin(node, _EXCUSE)
+                await self._cluster.excuses.begin(node, _EXCUSE)
                 if is_empty:
-                    await environment.clear(node)  # of what an earlier attempt has left
-                    await environment.prepare(node)
+                    await self._cluster.programs.clear(node)  # of what an earlier attempt has left
+                    await self._cluster.programs.prepare(node)
                 await environment.start(node)
             except EnvironmentFailure as failure:
                 self.failure = failure
@@ -69,9 +72,9 @@ class DamagedNodes:
                 self._starting.remove(node)
         self.failure = self.failure if self._starting else None
 
-    async def forget(self, node: Node) -> None:
+    async def _forget(self, node: Node) -> None:
         self._targets.pop(node, None)
-        await self._environment.excuses.end(node, _EXCUSE)
+        await self._cluster.excuses.end(node, _EXCUSE)
 
     def observe(self, nodes: Mapping[Node, NodeObservation], statuses: Mapping[Node, NodeStatus]) -> None:
         intact = [node for node in nodes if node not in self.unrecovered_nodes]
@@ -100,7 +103,7 @@ class DamagedNodes:
     def find_unfinished_repair(self) -> str | None:
         if self._starting:
             return f"{', '.join(sorted(self._starting))} has not been started yet"
-        change = self._environment.members.find_unfinished_change()
+        change = self._members.find_unfinished_change()
         return (change or "a damaged node has neither caught up nor been replaced") if self._repairs else None
 
     async def _repair(self, nodes: Collection[Node]) -> None:
@@ -109,14 +112,14 @@ class DamagedNodes:
             await environment.sleep(_POLL_S)
         if Capability.MEMBERSHIP in environment.capabilities - find_lacking(self._system):
             deadline_ns = environment.now_ns() + int(PATIENCE_S * 1e9)
-            while environment.now_ns() < deadline_ns and await environment.is_any_running(
+            while environment.now_ns() < deadline_ns and await self._cluster.is_any_running(
                 self.unrecovered_nodes & {*nodes}
             ):
                 await environment.sleep(_POLL_S)
             if (refusing := sorted(self.unrecovered_nodes & {*nodes})) and self._leaves_majority(refusing):
-                await environment.on_all(refusing, environment.members.end)
-                environment.members.change(environment.nodes)
-                while not environment.members.is_complete:
+                await environment.on_all(refusing, self._members.end)
+                self._members.change(environment.nodes)
+                while not self._members.is_complete:
                     await environment.sleep(_POLL_S)
         self._repairs -= 1
 

@@ -7,18 +7,18 @@ second.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.cluster.nodes import LiveNodes
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.systems.base import System, format_error_location
-from splitbrain.harness.systems.support import ADD, REMOVE, changes_singly
+from splitbrain.harness.systems.support import ADD, REMOVE
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -31,29 +31,29 @@ _MAX_WAITS_FOR_LATE_CALLS = 2
 _EXCUSE = "removed"
 
 
-def create_members(environment: Environment, system: System) -> Members:
-    """Return the members of a cluster, which are changed with the methods that the adapter has."""
-    return (SingleMembers if changes_singly(system) else Members)(environment, system)
-
-
 class Members:
-    """The members of one cluster; see `MemberActions`.
+    """The members of one cluster.
 
     Changes run in the background. They need a majority, and the nemesis must not wait for it, because the nemesis may
     first have to heal its own partition.
     """
 
-    def __init__(self, environment: Environment, system: System) -> None:
-        self._environment = environment
-        self._system = system
+    def __init__(self, cluster: LiveNodes) -> None:
+        self._cluster, self._environment, self._system = cluster, cluster.environment, cluster.system
+        self.on_replaced: Callable[[Node], Awaitable[None]] | None = None
+        """Called once a node's member and its data are gone."""
         self._steps: Sequence[Collection[Node]] = ()
         self._vacant: set[Node] = set()
         self._attempts = 0
         self._is_changing = False
         self.failure: EnvironmentFailure | None = None
+        """What interrupted the last attempt to change the membership, if anything."""
 
     def change(self, *steps: Collection[Node]) -> None:
-        """Start changing the membership to each set of nodes in turn, in the background. Replaces earlier steps."""
+        """Start changing the membership to each set of nodes in turn, in the background. Replaces earlier steps.
+
+        Nodes that leave are wiped, and nodes that rejoin start as new members.
+        """
         self._steps = steps
         if not self._is_changing:
             self._is_changing = True
@@ -64,16 +64,20 @@ class Members:
         # Mark the node first, or a triggered fault that ends meanwhile would restart the old member without its data.
         self._vacant.add(node)
         await self._environment.wipe(node)
-        await self._environment.damaged.forget(node)
+        if self.on_replaced is not None:
+            await self.on_replaced(node)
 
     @property
     def joined_nodes(self) -> frozenset[Node] | None:
-        return None  # the leader reports the members
+        """The nodes whose members have joined, if the adapter changes them one at a time. Else the leader tells."""
+        return None
 
     def find_unfinished_change(self) -> str | None:
+        """Describe what a change of one member is waiting for, if anything."""
         return None
 
     def find_obstacle(self) -> str | None:
+        """Return why the cluster cannot be blamed for a change that does not end; None if it can."""
         return None
 
     @property
@@ -86,6 +90,7 @@ class Members:
         return node in self._vacant
 
     async def transfer(self, node: Node) -> str | None:
+        """Ask the leader to hand over to the node. Return None if it agreed, and else what happened instead."""
         name = self._environment.member(node)[0] if self.joined_nodes is None else node
         connections = self._environment.admin_connections
         return await connections.call_adapter(_call_transfer, self._system, connections, name)
@@ -130,9 +135,8 @@ class SingleMembers(Members):
     A call that fails or times out may still take effect, so it is repeated until it succeeds, before any other.
     """
 
-    def __init__(self, environment: Environment, system: System) -> None:
-        super().__init__(environment, system)
-        self._cluster = Cluster(environment, system)
+    def __init__(self, cluster: LiveNodes) -> None:
+        super().__init__(cluster)
         self._removed: set[Node] = set()
         """The vacant nodes that are certainly not in the cluster's configuration."""
         self._waiting_for: str | None = None
@@ -147,7 +151,7 @@ class SingleMembers(Members):
 
     async def end(self, node: Node) -> None:
         self._vacant.add(node)
-        await self._environment.clear(node)  # the member keeps its name until it has been removed
+        await self._cluster.programs.clear(node)  # the member keeps its name until it has been removed
 
     @property
     def joined_nodes(self) -> frozenset[Node]:
@@ -178,11 +182,11 @@ class SingleMembers(Members):
 
     async def _remove(self, node: Node) -> None:
         environment = self._environment
-        await environment.excuses.begin(node, _EXCUSE)
+        await self._cluster.excuses.begin(node, _EXCUSE)
         while not await self._call(REMOVE, node) or await self._is_listed(node):
             await environment.sleep(_CALL_DELAY_S)
         await super().end(node)
-        await environment.excuses.end(node, _EXCUSE)
+        await self._cluster.excuses.end(node, _EXCUSE)
         self._removed.add(node)
 
     async def _add(self, node: Node) -> bool:
@@ -191,8 +195,8 @@ class SingleMembers(Members):
         One that exits is removed and replaced by yet another. Its data may be unusable, and it may have voted already.
         """
         environment = self._environment
-        await environment.clear(node)  # of what an earlier attempt has left
-        await environment.prepare(node)
+        await self._cluster.programs.clear(node)  # of what an earlier attempt has left
+        await self._cluster.programs.prepare(node)
         self._removed.remove(node)
         is_added = False
         while self._system.add_before_start and not (is_added := await self._call(ADD, node)):

@@ -10,7 +10,7 @@ import asyncio
 import dataclasses
 import posixpath
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Address
@@ -236,7 +236,7 @@ class ComposeEnvironment(PodEnvironment):
         try:
             waits = {name: self._dependencies.find_wait(name, states) for name in sorted(pending)}
         except ServiceExited as error:
-            if error.service in self.nodes and await self.restart_exited(is_startup=True):
+            if error.service in self.nodes and await self.restart_exited(self.nodes, is_startup=True):
                 return str(error)
             raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
         due = [name for name, wait in waits.items() if wait is None]
@@ -269,13 +269,13 @@ class ComposeEnvironment(PodEnvironment):
         else:
             await super().start(node)
 
-    async def restart_exited(self, is_startup: bool = False) -> bool:
+    async def restart_exited(self, nodes: Collection[Node], is_startup: bool = False) -> bool:
         """Apply the nodes' restart policies, with delays that grow as the engine's do."""
         is_restarting = False
-        for node in [node for node in self.nodes if node in self._started]:
+        for node in [node for node in nodes if node in self._started]:
             state = await self._inspect(node)
             count, due_ns = self._restarts.get(node, (0, 0))
-            is_held_down = self._find_container(node) in self._known_stopped or node in self.damaged.nodes
+            is_held_down = self._find_container(node) in self._known_stopped
             if is_held_down or count == _MAX_RESTARTS or not is_restarted(self._templates[node], state):
                 continue
             is_restarting = True

@@ -5,8 +5,9 @@
     Connections   requests to nodes         clients
     FaultActions  fault injection, repair   faults
     Machines      setup, teardown, logs     the runner
+    Programs      files, roles, upgrades    faults, if the nodes are programs
 
-The first two are in `nodes.runtime`. The others extend `Runtime`, because any interaction with a node involves waiting.
+The first two are in `nodes.runtime`. Most extend `Runtime`, because any interaction with a node involves waiting.
 Code takes the smallest interface that it needs; only the runner and the live cluster take an `Environment`.
 
 The suite in tests/conformance runs against every implementation.
@@ -14,18 +15,16 @@ The suite in tests/conformance runs against every implementation.
 
 from __future__ import annotations
 
-from abc import abstractmethod
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 import msgspec
 
 from splitbrain.harness.agent.measurements import Listener, Measurement, PortUse, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.digest import Digest
-from splitbrain.harness.environments.excuses import Excuses
-from splitbrain.harness.environments.excuses import OutputRange as OutputRange
 from splitbrain.harness.environments.points import CrashPoints, PointWatch
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
 from splitbrain.harness.environments.settings import DiskSetting as DiskSetting
@@ -42,6 +41,9 @@ Pair = tuple[Node, Node]
 
 Grudge = Mapping[Node, frozenset[Node]]
 """Whose packets each node drops: destination -> sources (Jepsen's grudge)."""
+
+FaultControl = Callable[..., Coroutine[Any, Any, object]]
+"""Carries out `NodeLocation.stop` or the like, given the names of the fault, node and method, and its arguments."""
 
 M = TypeVar("M", bound=Measurement)
 
@@ -70,6 +72,14 @@ class NodeObservation(msgspec.Struct, frozen=True):
         return next((measurement for measurement in self.measured if isinstance(measurement, kind)), kind())
 
 
+class OutputRange(NamedTuple):
+    """A range of the bytes that a node has printed, which a fault explains or, without `is_certain`, may explain."""
+
+    begin: int
+    end: float
+    is_certain: bool = True
+
+
 class Shutdown(NamedTuple):
     """The outcome of a graceful stop. A node `was_killed` if it did not exit in time."""
 
@@ -77,130 +87,10 @@ class Shutdown(NamedTuple):
     was_killed: bool = False
 
 
-class MemberActions(Protocol):
-    """Membership changes of a cluster. They need a working majority."""
-
-    failure: EnvironmentFailure | None
-    """The environment failure, if any, that interrupted the last attempt to change the membership."""
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether every node has a member, and no change is in progress."""
-
-    @property
-    def joined_nodes(self) -> frozenset[Node] | None:
-        """The nodes whose members have joined, if the adapter adds and removes them one at a time; else None."""
-
-    def find_unfinished_change(self) -> str | None:
-        """Describe what a change of one member is waiting for, if anything."""
-
-    def find_obstacle(self) -> str | None:
-        """Return why the cluster cannot be blamed for a change that does not end; None if it can."""
-
-    def change(self, *steps: Collection[Node]) -> None:
-        """Change the membership to each set of nodes in turn. The steps may replace those of an earlier request.
-
-        Nodes that leave are wiped, and nodes that rejoin start as new members. Returns immediately, because the change
-        may have to wait for a working majority.
-        """
-
-    async def end(self, node: Node) -> None:
-        """Permanently kill the node's member and delete its data, but leave it in the cluster's configuration."""
-
-    def is_vacant(self, node: Node) -> bool:
-        """Return whether the node's member has been destroyed and has no replacement yet."""
-
-    async def transfer(self, node: Node) -> str | None:
-        """Ask the leader to hand over to the node. Return None if it agreed, and else what happened instead."""
-
-
-class DamageActions(Protocol):
-    """The nodes that `wipe` or `damage` has hit, until a new member replaces them. Statuses are `NodeStatus`."""
-
-    absent: Collection[Node]
-    """The damaged nodes without which the healed cluster had to do."""
-    failure: EnvironmentFailure | None
-    """Why the last attempt to start a damaged node has failed."""
-
-    @property
-    def nodes(self) -> Collection[Node]: ...
-
-    @property
-    def unrecovered_nodes(self) -> frozenset[Node]:
-        """The nodes that have not caught up, or are down again."""
-
-    @property
-    def unverified_nodes(self) -> frozenset[Node]:
-        """The damaged nodes that may not have caught up: the harness cannot tell if the adapter has no `status`."""
-
-    def restart(self, node: Node, is_empty: bool) -> None:
-        """Note that the node is damaged, and start it in the background: its setup commands may need other nodes."""
-
-    async def forget(self, node: Node) -> None:
-        """Note that the node's member and its data are gone."""
-
-    def observe(self, nodes: Mapping[Node, NodeObservation], statuses: Mapping[Node, Any]) -> None:
-        """Take note of the nodes that have caught up."""
-
-    def find_behind(self, statuses: Mapping[Node, Any]) -> list[Node]:
-        """Return the damaged nodes that do not answer, know no leader, or have a shorter log than another node."""
-
-    def repair(self, nodes: Collection[Node]) -> None:
-        """Replace those of the nodes that do not catch up, in the background, if the system's members can change."""
-
-    def find_unfinished_repair(self) -> str | None:
-        """Describe what `restart` or `repair` is waiting for, if anything."""
-
-    def find_obstacle(self) -> str | None:
-        """Return why the cluster need not serve without its `absent` nodes; None if it must."""
-
-
-class FaultSupervisor(Protocol):
-    """What the nemesis provides to the custom faults that stop and start nodes."""
-
-    def find_holder(self, node: Node) -> str | None:
-        """Return the built-in fault that controls the node's processes, if any."""
-
-    def record_shutdown(self, node: Node) -> Callable[[], None]:
-        """Note in the undo log that the node is being stopped. Return a function that marks this as undone."""
-
-
-class CustomFaultActions(Protocol):
-    """The custom faults of the system's adapter, by name."""
-
-    supervisor: FaultSupervisor | None
-
-    @property
-    def is_any_active(self) -> bool:
-        """Whether a fault was started at some node, and has not been stopped there yet."""
-
-    @property
-    def held_nodes(self) -> Collection[Node]:
-        """The nodes that a fault keeps down, or may crash."""
-
-    async def start(self, name: str, node: Node) -> object:
-        """Start the fault at the node, and return its evidence as JSON, or the `SkipFault` that it has raised.
-
-        Raises `EnvironmentFailure` if it has no evidence.
-        """
-
-    def stop(self, name: str, node: Node) -> None:
-        """Begin to stop the fault at the node, if it was started there. Returns immediately."""
-
-    def find_unfinished_stop(self, name: str) -> str | None:
-        """Describe a `stop` that is still under way, or return None. Raises `EnvironmentFailure` if one has failed."""
-
-    def reopen(self) -> None:
-        """Let faults start again after `finish`, for another round of a scenario."""
-
-    async def finish(self, limit_s: float) -> Mapping[str, str]:
-        """Stop all faults and refuse new ones, retrying for up to `limit_s`. Return the error of each that remains."""
-
-
 class FaultActions(Runtime):
     """The primitives that inject and undo faults. Every action may raise `EnvironmentFailure`.
 
-    All are idempotent except `redeliver_packets`, `damage_file`, and `wipe`, which picks a new member name each time.
+    All are idempotent except `redeliver_packets`, and `wipe`, which picks a new member name each time.
     """
 
     nodes: tuple[Node, ...]
@@ -247,21 +137,6 @@ class FaultActions(Runtime):
     def roles(self) -> Collection[str]:
         """Return the roles that any node has. Final after `Machines.setup`."""
         return ()
-
-    async def kill_role(self, node: Node, role: str) -> bool:
-        """SIGKILL only the processes of this role. Return whether the node was running it."""
-        return False
-
-    async def pause_role(self, node: Node, role: str) -> bool:
-        """SIGSTOP only the processes of this role. Return whether the node was running it."""
-        return False
-
-    async def upgrade(self, node: Node) -> str | None:
-        """Stop the node gracefully, and start the new version on the same data. Later starts keep that version.
-
-        Returns the new command or image, or None if the node had been upgraded before and was left alone.
-        """
-        raise EnvironmentFailure(f"{node}: cannot be upgraded here")
 
     @abstractmethod
     async def slow(self, node: Node, share: float) -> None:
@@ -331,34 +206,7 @@ class FaultActions(Runtime):
         """The crash points of the nodes; None without the disk layer. Final after `Machines.setup`."""
         return None
 
-    custom_faults: CustomFaultActions
-    """Only set where `Capability.CUSTOM` is."""
-
-    excuses: Excuses
-
-    # -- data and members
-
-    async def clear(self, node: Node) -> int:
-        """SIGKILL the node and delete its data. Return the number of files. Needs `Capability.DATA`."""
-        raise EnvironmentFailure(f"{node}: its data cannot be deleted here")
-
-    async def prepare(self, node: Node) -> None:
-        """After `clear`, write the node's files and run its setup commands again."""
-        raise EnvironmentFailure(f"{node}: cannot be set up again here")
-
-    async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
-        """Return the files that `damage_file` may choose; see `agent.data_files`. Needs `Capability.DATA`."""
-        return ()
-
-    async def copy_files(self, node: Node, pattern: str) -> None:
-        """Save the copies to which `damage_file` rolls back."""
-
-    async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
-        """SIGKILL the node, durably damage one file, and describe that. Return None if there is no such file."""
-        return None
-
-    damaged: DamageActions
-    members: MemberActions
+    # -- members
 
     @abstractmethod
     async def wipe(self, node: Node) -> None:
@@ -395,8 +243,8 @@ class Machines(Runtime):
         """After `setup`, start what had to wait for the nodes. Return what is not ready yet; None if all is."""
         return None
 
-    async def restart_exited(self, is_startup: bool = False) -> bool:
-        """Restart the nodes that have exited, if their deployment does that. Return whether any is being restarted."""
+    async def restart_exited(self, nodes: Collection[Node], is_startup: bool = False) -> bool:
+        """Restart those of the nodes that have exited, if their deployment does so. Return whether it does for any."""
         return False
 
     @property
@@ -472,9 +320,6 @@ class Machines(Runtime):
         observation = await self.observe(node)
         return all(process.pid is not None for process in (observation, *observation.roles.values()))
 
-    async def is_any_running(self, nodes: Collection[Node]) -> bool:
-        return any((await self.on_all(sorted(nodes), self.is_running)).values())
-
     async def find_port_use(self, node: Node) -> PortUse:
         """Return what listens on the port of the node's service, or where the node listens instead."""
         return (await self.observe(node)).get(PortUse)
@@ -495,14 +340,6 @@ class Machines(Runtime):
         """Return exactly how much the node has printed so far."""
         return (await self.sample_process(node)).log_bytes
 
-    async def read_file(self, node: Node, name: str) -> bytes | None:
-        """Return the content of a file in the node's directory; None if there is no such file."""
-        raise EnvironmentFailure(f"{node}: its files cannot be seen here")
-
-    async def write_file(self, node: Node, name: str, data: bytes) -> None:
-        """Create or overwrite a file in the node's directory."""
-        raise EnvironmentFailure(f"{node}: its files cannot be seen here")
-
     async def sample_process(self, node: Node) -> ProcessSample:
         """Return the state of the node's process and the length of its log. On real nodes, cheaper than `observe`."""
         observation = await self.observe(node)
@@ -511,6 +348,57 @@ class Machines(Runtime):
     @abstractmethod
     async def fetch(self, directory: Path) -> None:
         """Copy each node's log and trace to `directory/<node>/`; what is missing is reported through `say`."""
+
+
+class Programs(ABC):
+    """What is possible only if the nodes are programs with files. Every action may raise `EnvironmentFailure`."""
+
+    @abstractmethod
+    async def kill_role(self, node: Node, role: str) -> bool:
+        """SIGKILL only the processes of this role. Return whether the node was running it."""
+
+    @abstractmethod
+    async def pause_role(self, node: Node, role: str) -> bool:
+        """SIGSTOP only the processes of this role. Return whether the node was running it."""
+
+    @abstractmethod
+    async def upgrade(self, node: Node) -> str | None:
+        """Stop the node gracefully, and start the new version on the same data. Later starts keep that version.
+
+        Returns the new command or image, or None if the node had been upgraded before and was left alone.
+        """
+
+    @abstractmethod
+    async def clear(self, node: Node) -> int:
+        """SIGKILL the node and delete its data. Return the number of files. Needs `Capability.DATA`."""
+
+    @abstractmethod
+    async def prepare(self, node: Node) -> None:
+        """After `clear`, write the node's files and run its setup commands again."""
+
+    @abstractmethod
+    async def find_files(self, node: Node, kind: str, pattern: str) -> Sequence[str]:
+        """Return the files that `damage_file` may choose; see `agent.data_files`. Needs `Capability.DATA`."""
+
+    @abstractmethod
+    async def copy_files(self, node: Node, pattern: str) -> None:
+        """Save the copies to which `damage_file` rolls back."""
+
+    @abstractmethod
+    async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
+        """SIGKILL the node, durably damage one file, and describe that. Return None if there is no such file."""
+
+    @abstractmethod
+    async def read_file(self, node: Node, name: str) -> bytes | None:
+        """Return the content of a file in the node's directory; None if there is no such file."""
+
+    @abstractmethod
+    async def write_file(self, node: Node, name: str, data: bytes) -> None:
+        """Create or overwrite a file in the node's directory."""
+
+    @abstractmethod
+    async def call_fault(self, name: str, method: str, node: Node, control: FaultControl) -> object:
+        """Call `start` or `stop` of a custom fault where the adapter runs; see `systems.fault_methods`."""
 
 
 class Environment(Machines, FaultActions, Connections):
@@ -524,7 +412,6 @@ class Environment(Machines, FaultActions, Connections):
         """`say` takes one-line notices for the user, such as what is being built."""
         self.nodes = nodes
         self.say = say
-        self.excuses = Excuses(self.unexpected_exits, self.count_printed_bytes)
         self.address_changes = 0
         """How often a node's address has changed. Clients that were created earlier may have the wrong one."""
 

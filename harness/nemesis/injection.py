@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.agent.measurements import Listener, PortUse
-from splitbrain.harness.cluster.base import ClusterObservation
-from splitbrain.harness.environments.base import FaultActions, Node, NodeObservation, PacketFilter, Pair
+from splitbrain.harness.cluster.base import Cluster, ClusterObservation
+from splitbrain.harness.environments.base import Node, NodeObservation, PacketFilter, Pair
 from splitbrain.harness.nemesis.history import STILL_SERVED_BY, Evidence, with_unproved_nodes
 
 
@@ -88,17 +88,17 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
         """Return a short description, such as `n3 from n1, n2`."""
 
     @abstractmethod
-    async def apply(self, environment: FaultActions) -> Mapping[Node, object] | None:
+    async def apply(self, cluster: Cluster) -> Mapping[Node, object] | None:
         """Inject the fault. Return whether, or how, it took effect on each node, if the environment can tell.
 
         Raises `EnvironmentFailure`, or `NoTargetError` if there turned out to be nothing to do and so nothing to undo.
         """
 
     @abstractmethod
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         """Undo the fault, even if it was applied only in part or not at all. Raises `EnvironmentFailure`."""
 
-    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
+    def find_unfinished_undo(self, cluster: Cluster) -> str | None:
         """Describe what `undo` is still doing in the background, if anything. Raises `EnvironmentFailure`."""
         return None
 

@@ -127,11 +127,11 @@ class ExplorationSession(ScenarioSession):
     @property
     def _data_losses(self) -> list[str]:
         """The items of `wipe` and `damage`, with the user's options but a target. None while a node is left damaged."""
-        possible = () if self.environment.damaged.absent else self._situation.select(*profiles.DATA_FAULTS)
+        possible = () if self.cluster.damaged.absent else self._situation.select(*profiles.DATA_FAULTS)
         return [
             format_fault(spec.name, {key: value for key, value in spec.given.items() if key != "target"})
             for spec in self.test.as_requested.nemesis
-            if spec.name in possible and not self.environment.damaged.unverified_nodes
+            if spec.name in possible and not self.cluster.damaged.unverified_nodes
         ]
 
     @property

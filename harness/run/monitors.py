@@ -63,9 +63,9 @@ async def _describe_stray_listener(environment: Environment, node: Node, listene
     return f"{node} {outcome}, and last printed: {last_line}; port {port} is taken by {listeners}"
 
 
-async def describe_external_kills(environment: Environment) -> str | None:
+async def describe_external_kills(cluster: Cluster) -> str | None:
     """Describe the nodes that were killed by a signal from outside the harness. Return None if there are none."""
-    endings = await environment.on_all(environment.nodes, environment.excuses.list_unexcused_exits)
+    endings = await cluster.on_all(cluster.environment.nodes, cluster.excuses.list_unexcused_exits)
     signals = {
         node: ending.signal for node, node_endings in endings.items() for ending in node_endings if ending.is_foreign
     }

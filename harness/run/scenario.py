@@ -187,8 +187,7 @@ class ScenarioSession(Session):
 
     def _begin_next_round(self) -> None:
         """Choose keys that no earlier round has used, and allow custom faults again."""
-        if Capability.CUSTOM in self.environment.capabilities:
-            self.environment.custom_faults.reopen()
+        self.cluster.custom_faults.reopen()
         events = self.recorder.events(self._first_event)
         used = [key for key in self._workload.keys(events) if isinstance(key, int)]
         self._first_key = max(used, default=self._first_key) + 1

@@ -88,6 +88,7 @@ class Session:
         self.test = test
         self.environment = environment
         self.system = system
+        self.cluster = Cluster(environment, system)
         self.directory = directory
         self.recorder = recorder
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
@@ -107,7 +108,7 @@ class Session:
         self._issued = issued
         self._policy = environment.policy
         self._workload = test.new_workload()
-        self._exit_watch = ExitMonitor(environment)
+        self._exit_watch = ExitMonitor(environment, self.cluster.excuses)
         self._violation_watch = ViolationWatch(
             environment, self._workload, recorder, self._exit_watch.exits, self.observations.exit_policy
         )
@@ -190,7 +191,7 @@ class Session:
 
     async def _set_up(self) -> Cluster | None:
         """Form a cluster from the started nodes, and begin to monitor their processes. None if `_form` says so."""
-        cluster = Cluster(self.environment, self.system)
+        cluster = self.cluster
         if self._policy.watches_exits and self.observations.exit_policy.fails_on_signals:
             self.observations.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
         if not await self._form(cluster):
@@ -246,8 +247,8 @@ class Session:
             await driver.drive(nemesis(random_schedule.final_generator(transient)))
             deadline_ns = self._deadline_ns(test.recovery_limit_s)
             self.observations.unserved_under_lasting_faults = await self._request_all_keys(driver, deadline_ns)
-            self.observations.lacked_members_under_lasting_faults = not self.environment.members.is_complete
-            if self.observations.unserved_under_lasting_faults and self.environment.damaged.nodes:
+            self.observations.lacked_members_under_lasting_faults = not self.cluster.members.is_complete
+            if self.observations.unserved_under_lasting_faults and self.cluster.damaged.nodes:
                 self.observations.recovery_obstacle = "the lasting fault and the damaged nodes may be a majority"
 
     async def _heal(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> Problem | None:
@@ -256,10 +257,9 @@ class Session:
         Raises the environment's failure instead if a membership change, or the setup of a node, had one. Also marks
         faults that were never triggered as skipped, if only `all` selected them.
         """
-        environment = self.environment
         await self._end_faults(driver, faults)
         unfinished = await injector.settle(self.test.recovery_limit_s)
-        if unfinished is not None and (failure := environment.members.failure or environment.damaged.failure):
+        if unfinished is not None and (failure := self.cluster.members.failure or self.cluster.damaged.failure):
             raise failure
         self._mark_untriggered_as_skipped([fault for fault in faults if not fault.is_lasting], self.recorder.events())
         return None if unfinished is None else Problem(unfinished, "a change of membership did not end")
@@ -272,7 +272,7 @@ class Session:
         """
         observations, deadline_ns = self.observations, self._deadline_ns(limit_s)
         observations.unrecovered = await cluster.wait_healthy(limit_s)
-        observations.absent = self.environment.damaged.absent
+        observations.absent = self.cluster.damaged.absent
         if (attempts := self._policy.min_final_attempts) is not None:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
             reserve_s = min(attempts * self.test.operation_timeout_s, limit_s)
@@ -288,7 +288,7 @@ class Session:
         if observations.unrecovered or observations.unserved:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
         # After each final phase, since systemd forgets an exit when the closing faults restart the node.
-        killed = await monitors.describe_external_kills(self.environment)
+        killed = await monitors.describe_external_kills(self.cluster)
         observations.interference = observations.interference or killed
 
     async def _run_closing_faults(
@@ -302,8 +302,10 @@ class Session:
     async def _run_custom_checks(self) -> None:
         """Run the adapter's checks, if it has any."""
         if self.observations.custom_checks and self._policy.runs_custom_checks:
+            present = [node for node in self.environment.nodes if node not in self.cluster.damaged.absent]
+            live = present if self._has_recovered else None
             self.observations.custom_checks = await run_custom_checks(
-                self.system, self.environment, self.recorder.events(), self.directory.path, self._has_recovered
+                self.system, self.environment, self.recorder.events(), self.directory.path, live
             )
 
     async def _tear_down(self) -> None:
@@ -316,7 +318,7 @@ class Session:
             retraction = await self._close_client_processes()
             self.observations.layer_failure = await self.environment.find_layer_failure(is_final=True) or retraction
             self.observations.images = self.environment.images
-            await stop_abandoned_faults(self.environment)
+            await stop_abandoned_faults(self.cluster)
             await self._fetch_logs()
         finally:
             is_clean = False
@@ -360,7 +362,7 @@ class Session:
         """Copy the logs and traces to the run's directory, and record what the check of the logs needs."""
         await self.environment.fetch(self.directory.path)
         self.observations.logs = measure_logs(self.directory.path, self.test.nodes, self.system.logs)
-        errors, excused = self.environment.disk_error_output(), self.environment.excuses.output
+        errors, excused = self.environment.disk_error_output(), self.cluster.excuses.output
         self.observations.excused_output = {
             node: [*errors.get(node, ()), *excused.get(node, ())] for node in {*errors, *excused}
         }
@@ -386,15 +388,14 @@ class Session:
             await environment.on_all(
                 [node for node, last in last_exits.items() if is_expected(last)], environment.start
             )
-        if Capability.CUSTOM in environment.capabilities:
-            await environment.custom_faults.finish(self.test.recovery_limit_s)
+        await self.cluster.custom_faults.finish(self.test.recovery_limit_s)
 
     async def _wait_for_members(self, injector: Nemesis) -> bool:
         """Return whether all membership changes end within the recovery limit."""
         deadline_ns = self._deadline_ns(self.test.recovery_limit_s)
         await self.environment.sleep(1e-3)  # so that the times in the schedule show that the other faults ended first
         while self.environment.now_ns() < deadline_ns:
-            if self.environment.members.is_complete and await injector.settle(0) is None:
+            if self.cluster.members.is_complete and await injector.settle(0) is None:
                 return True
             await self.environment.sleep(_MIN_RETRY_INTERVAL_S)
         return False
@@ -405,7 +406,7 @@ class Session:
         Also sets `_has_unhealed_fault`, which suppresses the closing faults.
         """
         self._has_unhealed_fault = any(fault.undo_error for fault in recorded_faults(self.recorder.events()))
-        killed = await monitors.describe_external_kills(self.environment)
+        killed = await monitors.describe_external_kills(self.cluster)
         events, limit_s = self.recorder.events(), self.test.recovery_limit_s
         is_futile = self._has_unhealed_fault or killed or not self._may_serve_clients(events)
         if is_futile or liveness.find_never_answered(events) or membership_problem:
@@ -431,8 +432,8 @@ class Session:
         self.observations.stray_data = await self.environment.describe_stray_data()
         self.observations.recovery_obstacle = (
             await self.environment.find_recovery_obstacle()
-            or self.environment.damaged.find_obstacle()
-            or self.environment.members.find_obstacle()
+            or self.cluster.damaged.find_obstacle()
+            or self.cluster.members.find_obstacle()
             or self.observations.recovery_obstacle
         )
         for worker in workers:  # before teardown, since a client may contact its node when it closes
@@ -568,7 +569,7 @@ class Session:
 
     def _create_nemesis(self, cluster: Cluster) -> tuple[FaultController, Nemesis]:
         targets = Random(f"{self.test.seed}/targets")
-        controller = FaultController(self.environment, cluster, self.undo_log, targets, self._should_skip_faults)
+        controller = FaultController(cluster, self.undo_log, targets, self._should_skip_faults)
         return controller, Nemesis(self.environment, controller, self.recorder.record, list_custom_faults(self.system))
 
     def _create_driver(self, workers: Sequence[Worker], injector: Nemesis | None = None) -> Driver:

@@ -9,11 +9,10 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.clients.base import Client, Definite, Indefinite, Versioned
 from splitbrain.harness.clients.wrapper import UnrecordableResult
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import Environment, Node
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
 from splitbrain.harness.smoke_test.errors import StepFailed
-from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
 from splitbrain.harness.timeouts import describe_setting
 
@@ -33,15 +32,13 @@ class Fixture:
     def __init__(
         self,
         test: Test,
-        environment: Environment,
-        system: System,
+        cluster: Cluster,
         compete: Callable[[], Awaitable[Sequence[Event]]],
         began_s: float,
     ) -> None:
         self.test = test
-        self.environment = environment
-        self.system = system
-        self.cluster = Cluster(environment, system)
+        self.cluster, self.system = cluster, cluster.system
+        self.environment = environment = cluster.environment
         self.run_concurrent_clients = compete
         self.call_timeout_s = test.operation_timeout_s + _CALL_MARGIN_S
         self.ready_ns = 0

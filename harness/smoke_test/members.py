@@ -48,7 +48,7 @@ async def check_transfer(fixture: Fixture) -> str:
     node = next((node for node, status in statuses.items() if not status.leads), environment.nodes[-1])
     deadline_ns = environment.now_ns() + int(_TRANSFER_S * 1e9)
     while environment.now_ns() < deadline_ns:
-        refusal = await environment.members.transfer(node)
+        refusal = await fixture.cluster.members.transfer(node)
         await environment.sleep(_POLL_S)
         status = (await fixture.cluster.statuses([node])).get(node)
         if refusal is None and (not fixture.system.has_leader or (status and status.leads)):
@@ -63,7 +63,7 @@ async def check_membership(fixture: Fixture) -> str:
         is_half_done = len(list_member_methods(type(fixture.system))) == 1  # else the names may mean something else
         raise (StepFailed if is_half_done else NotApplicable)(describe_missing_methods(fixture.system))
     await _require_possible(fixture, Capability.MEMBERSHIP)
-    environment, members = fixture.environment, fixture.environment.members
+    environment, members = fixture.environment, fixture.cluster.members
     *others, node = environment.nodes
     if isinstance(members, SingleMembers):
         members.repeats_calls = True
@@ -80,7 +80,7 @@ async def check_membership(fixture: Fixture) -> str:
 
 
 async def _wait_for_change(fixture: Fixture) -> None:
-    environment, members, limit_s = fixture.environment, fixture.environment.members, fixture.system.recovery_timeout_s
+    environment, members, limit_s = fixture.environment, fixture.cluster.members, fixture.system.recovery_timeout_s
     began_ns = plausible_ns = environment.now_ns()
     while not members.is_complete:
         problem = str(members.failure or members.find_unfinished_change() or "`change_members` does not succeed")

@@ -115,7 +115,7 @@ class SmokeTest(Session):
 
     async def _run_phases(self) -> None:
         """Run and record each step whose `calls` the workload makes, then close the clients."""
-        fixture = Fixture(self.test, self.environment, self.system, self._compete, self._began_s)
+        fixture = Fixture(self.test, self.cluster, self._compete, self._began_s)
         called = {*WORKLOADS.find(self.test.workload).calls}
         try:
             for step in STEPS:

@@ -15,7 +15,7 @@ import msgspec
 from splitbrain.harness.clients.threads import in_client_thread
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
-from splitbrain.harness.nodes.location import attach_control
+from splitbrain.harness.nodes.location import NodeControl, attach_control
 from splitbrain.harness.nodes.runtime import Connections, Node
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.faults import Fault, SkipFault, create_custom_faults
@@ -28,23 +28,25 @@ _MAX_EVIDENCE_BRACKETS = 50
 class FaultMethods:
     """The instances of an adapter's custom faults, whose methods run in threads."""
 
-    def __init__(self, environment: Connections, system: System, control: Callable[..., object]) -> None:
-        """`control` leads to `CustomFaultCalls.control`, and blocks its thread."""
-        self._environment, self._control = environment, control
+    def __init__(self, environment: Connections, system: System) -> None:
+        self._environment = environment
         self._faults = create_custom_faults(system)
         self._starting: set[tuple[str, Node]] = set()
         """The calls of `start` that are still running, even after their timeout. They could undo the work of `stop`."""
 
-    async def call(self, name: str, method: str, node: Node) -> object:
-        """Call `start` and return its evidence as JSON, or call `stop`. Raises `EnvironmentFailure` if that fails."""
+    async def call(self, name: str, method: str, node: Node, control: NodeControl) -> object:
+        """Call `start` and return its evidence as JSON, or call `stop`. Raises `EnvironmentFailure` if that fails.
+
+        `control` leads to `CustomFaults.control`, and blocks its thread.
+        """
         fault, key = self._faults[name], (name, node)
         if method == "stop":
             if key in self._starting:
                 raise EnvironmentFailure(f"{node}: `start` is still running, so `stop` was not called")
-            await self._call_in_thread(fault, method, node)
+            await self._call_in_thread(fault, method, node, control)
             return None
         self._starting.add(key)
-        result = await self._call_in_thread(fault, method, node, on_return=lambda: self._starting.discard(key))
+        result = await self._call_in_thread(fault, method, node, control, on_return=lambda: self._starting.discard(key))
         if isinstance(result, SkipFault):
             return SkipFault(short(str(result)))  # the user's own subclass could not be pickled
         if result is None or result is False:
@@ -54,11 +56,11 @@ class FaultMethods:
         return _convert_to_json(result)
 
     async def _call_in_thread(
-        self, fault: Fault, method: str, node: Node, on_return: Callable[[], None] = lambda: None
+        self, fault: Fault, method: str, node: Node, control: NodeControl, on_return: Callable[[], None] = lambda: None
     ) -> object:
         """Return the result of a method of the fault. Raises `EnvironmentFailure` if it raises or takes too long."""
         locations = {
-            name: attach_control(self._environment.location(name), partial(self._control, fault.name, name))
+            name: attach_control(self._environment.location(name), partial(control, fault.name, name))
             for name in self._environment.nodes
         }
         call: Callable[..., object] = getattr(fault, method)

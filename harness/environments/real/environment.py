@@ -28,21 +28,20 @@ from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ip
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE
-from splitbrain.harness.cluster.custom_faults import CustomFaultCalls
-from splitbrain.harness.cluster.damage import DamagedNodes
-from splitbrain.harness.cluster.membership import create_members
 from splitbrain.harness.environments import clock_modes
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
     DiskSetting,
     Environment,
+    FaultControl,
     Grudge,
     Node,
     NodeObservation,
     OutputRange,
     PacketFilter,
     Pair,
+    Programs,
     Shutdown,
 )
 from splitbrain.harness.environments.points import CrashPoints
@@ -120,7 +119,7 @@ class FilterRequest(msgspec.Struct, frozen=True):
     timed: bool = True
 
 
-class AgentEnvironment(AsyncioRuntime, Environment):
+class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     """Nodes with agents. A subclass fills `_locations` and opens the channels."""
 
     attempts = 5
@@ -163,10 +162,7 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             system.logs,
             self._private_directory,
         )
-        self.members, self.damaged = create_members(self, system), DamagedNodes(self, system)
-        self.custom_faults: CustomFaultCalls = CustomFaultCalls(
-            self, system, FaultMethods(self, system, self._control_node).call
-        )
+        self._fault_methods = FaultMethods(self, system)
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
         self._links: dict[Node, AgentLink] = {}
@@ -450,10 +446,11 @@ class AgentEnvironment(AsyncioRuntime, Environment):
             raise subprocess.TimeoutExpired(command, timeout_s, result.stdout, result.stderr)
         return subprocess.CompletedProcess(command, result.status, result.stdout, result.stderr)
 
-    def _control_node(self, fault: str, node: Node, method: str, *arguments: object) -> object:
-        """Carry out `NodeLocation.stop` and the like, which custom faults call from their own threads."""
-        control = partial(self.custom_faults.control, fault, node, method, *arguments)
-        return self._call_from_thread(control, threading.TIMEOUT_MAX)  # each of its steps has a timeout
+    async def call_fault(self, name: str, method: str, node: Node, control: FaultControl) -> object:
+        def control_from_thread(*request: object) -> object:
+            return self._call_from_thread(partial(control, *request), threading.TIMEOUT_MAX)  # each step has a timeout
+
+        return await self._fault_methods.call(name, method, node, control_from_thread)
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from random import Random
 
 from splitbrain.harness.agent.measurements import ClockShift
-from splitbrain.harness.cluster.base import ClusterObservation
-from splitbrain.harness.environments.base import Capability, ClockSetting, FaultActions, Node
+from splitbrain.harness.cluster.base import Cluster, ClusterObservation
+from splitbrain.harness.environments.base import Capability, ClockSetting, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence
@@ -36,11 +36,11 @@ class ClockSkew(Injection, frozen=True):
     def describe(self) -> str:
         return "; ".join(f"{node} {_describe(setting)}" for node, setting in self.clocks.items())
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.set_clock(node, self.clocks[node]))
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.set_clock(node, self.clocks[node]))
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.set_clock(node, ClockSetting()))
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.set_clock(node, ClockSetting()))
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Return the offsets that clearly exceed the measurement error, and the rates. Ignores unreadable clocks."""

@@ -10,7 +10,8 @@ from contextlib import suppress
 from functools import cache, partial
 from random import Random
 
-from splitbrain.harness.environments.base import Capability, Environment, FaultActions, Node
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
@@ -28,18 +29,18 @@ class CustomInjection(Injection, frozen=True):
     def describe(self) -> str:
         return ", ".join(self.nodes)
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, object]:
-        results = await environment.on_all(self.nodes, partial(environment.custom_faults.start, self.name))
+    async def apply(self, cluster: Cluster) -> Mapping[Node, object]:
+        results = await cluster.on_all(self.nodes, partial(cluster.custom_faults.start, self.name))
         if all(isinstance(result, SkipFault) for result in results.values()):
             raise NoTargetError("; ".join(f"{node}: {result}" for node, result in results.items()))
         return results
 
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         for node in self.nodes:
-            environment.custom_faults.stop(self.name, node)
+            cluster.custom_faults.stop(self.name, node)
 
-    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
-        return environment.custom_faults.find_unfinished_stop(self.name)
+    def find_unfinished_undo(self, cluster: Cluster) -> str | None:
+        return cluster.custom_faults.find_unfinished_stop(self.name)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         results = observed.hit or {}
@@ -81,17 +82,16 @@ def custom_fault_type(fault_name: str) -> type[CustomFault]:
     return NamedFault
 
 
-async def stop_abandoned_faults(environment: Environment) -> None:
+async def stop_abandoned_faults(cluster: Cluster) -> None:
     """Stop the custom faults of a run that ends early, and report those that cannot be stopped.
 
     Removing the nodes undoes built-in faults, but on real nodes a custom fault may outlive the run. Its `stop` may
     need the node, or a majority, so the faults that would prevent that are undone first.
     """
-    if environment.is_simulated or Capability.CUSTOM not in environment.capabilities:
+    environment = cluster.environment
+    if environment.is_simulated or not cluster.custom_faults.is_any_active:
         return
-    if not environment.custom_faults.is_any_active:
-        return
-    environment.custom_faults.supervisor = None  # no other fault holds a node any more
+    cluster.custom_faults.supervisor = None  # no other fault holds a node any more
     repairs: list[Callable[[], Awaitable[object]]] = [
         environment.heal,
         partial(environment.cut_clients, ()),
@@ -102,5 +102,5 @@ async def stop_abandoned_faults(environment: Environment) -> None:
     for repair in repairs:
         with suppress(EnvironmentFailure):  # `stop` may work all the same
             await repair()
-    for name, error in (await environment.custom_faults.finish(_ABANDONED_STOP_S)).items():
+    for name, error in (await cluster.custom_faults.finish(_ABANDONED_STOP_S)).items():
         environment.say(f"teardown: the custom fault {name} may still be active, so undo it yourself: {error}")

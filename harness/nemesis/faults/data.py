@@ -11,7 +11,8 @@ from random import Random
 from typing import ClassVar, Final
 
 from splitbrain.harness.agent.data_files import ALL_FILES, DELETE, FLIP, KINDS, ROLLBACK, TRUNCATE, is_glob
-from splitbrain.harness.environments.base import Capability, FaultActions, Node
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
@@ -38,29 +39,29 @@ class LostData(Injection, frozen=True):
 
     measure: ClassVar[str]
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, str | None]:
+    async def apply(self, cluster: Cluster) -> Mapping[Node, str | None]:
         async def hit(node: Node) -> str | None:
             try:
-                return await self._destroy(environment, node)
+                return await self._destroy(cluster, node)
             finally:
-                environment.damaged.restart(node, is_empty=isinstance(self, Wiped))
+                cluster.damaged.restart(node, is_empty=isinstance(self, Wiped))
 
-        await self._require_files(environment)
-        return await environment.on_all(self.nodes, hit)
+        await self._require_files(cluster)
+        return await cluster.on_all(self.nodes, hit)
 
     @abstractmethod
-    async def _require_files(self, environment: FaultActions) -> None:
+    async def _require_files(self, cluster: Cluster) -> None:
         """Raise `NoTargetError` if a node has nothing that the fault would change."""
 
     @abstractmethod
-    async def _destroy(self, environment: FaultActions, node: Node) -> str | None:
+    async def _destroy(self, cluster: Cluster, node: Node) -> str | None:
         """Kill the node and change its files. Return what has changed, if anything."""
 
-    async def undo(self, environment: FaultActions) -> None:
-        environment.damaged.repair(self.nodes)
+    async def undo(self, cluster: Cluster) -> None:
+        cluster.damaged.repair(self.nodes)
 
-    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
-        return environment.damaged.find_unfinished_repair()
+    def find_unfinished_undo(self, cluster: Cluster) -> str | None:
+        return cluster.damaged.find_unfinished_repair()
 
     def evidence(self, observed: Observations) -> Evidence | None:
         changes = {node: change for node, change in (observed.hit or {}).items() if change}
@@ -88,12 +89,12 @@ class Wiped(LostData, frozen=True):
     def describe(self) -> str:
         return ", ".join(self.nodes)
 
-    async def _require_files(self, environment: FaultActions) -> None:
-        if empty := await _list_nodes_without_files(environment, self.nodes, DELETE, ALL_FILES):
+    async def _require_files(self, cluster: Cluster) -> None:
+        if empty := await _list_nodes_without_files(cluster, self.nodes, DELETE, ALL_FILES):
             raise NoTargetError(f"{', '.join(empty)} has no file in node.data")
 
-    async def _destroy(self, environment: FaultActions, node: Node) -> str | None:
-        count = await environment.clear(node)
+    async def _destroy(self, cluster: Cluster, node: Node) -> str | None:
+        count = await cluster.programs.clear(node)
         return f"{count} file{'s' * (count > 1)}" if count else None
 
 
@@ -113,32 +114,30 @@ class Damaged(LostData, frozen=True):
     def describe(self) -> str:
         return f"{self.kind} {self.file} on {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, str | None]:
-        changes = await LostData.apply(self, environment)
+    async def apply(self, cluster: Cluster) -> Mapping[Node, str | None]:
+        changes = await LostData.apply(self, cluster)
         if self.kind == ROLLBACK:
-            await self._copy_files(environment)
+            await self._copy_files(cluster)
         return changes
 
-    async def _copy_files(self, environment: FaultActions) -> None:
-        await environment.on_all(environment.nodes, lambda node: environment.copy_files(node, self.file))
+    async def _copy_files(self, cluster: Cluster) -> None:
+        await cluster.on_all(cluster.environment.nodes, lambda node: cluster.programs.copy_files(node, self.file))
 
-    async def _require_files(self, environment: FaultActions) -> None:
-        lacking = await _list_nodes_without_files(environment, self.nodes, self.kind, self.file)
+    async def _require_files(self, cluster: Cluster) -> None:
+        lacking = await _list_nodes_without_files(cluster, self.nodes, self.kind, self.file)
         if lacking and self.kind == ROLLBACK:
-            await self._copy_files(environment)
-            await environment.sleep(_COPY_AGE_S)
-            lacking = await _list_nodes_without_files(environment, self.nodes, self.kind, self.file)
+            await self._copy_files(cluster)
+            await cluster.environment.sleep(_COPY_AGE_S)
+            lacking = await _list_nodes_without_files(cluster, self.nodes, self.kind, self.file)
         if lacking:
             raise NoTargetError(f"{', '.join(lacking)} has no file {self.file} in node.data to {self.kind}")
 
-    async def _destroy(self, environment: FaultActions, node: Node) -> str | None:
-        return await environment.damage_file(node, self.kind, self.file, self.seed + self.nodes.index(node))
+    async def _destroy(self, cluster: Cluster, node: Node) -> str | None:
+        return await cluster.programs.damage_file(node, self.kind, self.file, self.seed + self.nodes.index(node))
 
 
-async def _list_nodes_without_files(
-    environment: FaultActions, nodes: Sequence[Node], kind: str, pattern: str
-) -> list[Node]:
-    files = await environment.on_all(nodes, lambda node: environment.find_files(node, kind, pattern))
+async def _list_nodes_without_files(cluster: Cluster, nodes: Sequence[Node], kind: str, pattern: str) -> list[Node]:
+    files = await cluster.on_all(nodes, lambda node: cluster.programs.find_files(node, kind, pattern))
     return [node for node in nodes if not files[node]]
 
 

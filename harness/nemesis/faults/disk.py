@@ -9,8 +9,8 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
-from splitbrain.harness.cluster.base import ClusterObservation
-from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node
+from splitbrain.harness.cluster.base import Cluster, ClusterObservation
+from splitbrain.harness.environments.base import Capability, DiskSetting, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.faults.process import Killed
 from splitbrain.harness.nemesis.history import Evidence
@@ -75,22 +75,22 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
     def describe(self) -> str:
         return f"{self.kind} disk of {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, bool] | None:
+    async def apply(self, cluster: Cluster) -> Mapping[Node, bool] | None:
         """Give each node's disk the setting. For `corrupt`, also kill and restart the node."""
 
         async def break_disk(node: Node) -> None:
-            await environment.set_disk(node, self.setting)
+            await cluster.environment.set_disk(node, self.setting)
             if self.kind == "corrupt":  # a node reads its disk only when it starts
-                await environment.kill(node)
-                await environment.start(node)
+                await cluster.environment.kill(node)
+                await cluster.environment.start(node)
             elif self.is_sudden:
-                await environment.set_disk(node, DiskSetting())
+                await cluster.environment.set_disk(node, DiskSetting())
 
-        were_running = await environment.on_all(self.nodes, environment.kill) if self.is_sudden else None
-        await environment.on_all(self.nodes, break_disk)
+        were_running = await cluster.on_all(self.nodes, cluster.environment.kill) if self.is_sudden else None
+        await cluster.on_all(self.nodes, break_disk)
         return were_running
 
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         """Repair each disk, and start its node unless it is running.
 
         A node with a volatile or corrupt disk is killed first, so this is when a power failure takes place.
@@ -98,25 +98,25 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
 
         async def repair(node: Node) -> None:
             if self.setting.volatile:
-                await environment.kill(node)  # unsynced writes are lost with the process
+                await cluster.environment.kill(node)  # unsynced writes are lost with the process
             if self.kind == "corrupt":
-                await environment.kill(node)  # it may be starting just now, and would exit after this
-            await environment.set_disk(node, DiskSetting())
-            await environment.start(node)
+                await cluster.environment.kill(node)  # it may be starting just now, and would exit after this
+            await cluster.environment.set_disk(node, DiskSetting())
+            await cluster.environment.start(node)
 
-        if self.setting.volatile and environment.has_processes and not self.is_sudden:
-            await self._prepare_power_failure(environment)
+        if self.setting.volatile and cluster.environment.has_processes and not self.is_sudden:
+            await self._prepare_power_failure(cluster)
             # Real nodes take time to kill, and one that was back early would recover its data from the others.
-            await environment.on_all(self.nodes, environment.kill)
-        await environment.on_all(self.nodes, repair)
+            await cluster.on_all(self.nodes, cluster.environment.kill)
+        await cluster.on_all(self.nodes, repair)
 
-    async def _prepare_power_failure(self, environment: FaultActions) -> None:
+    async def _prepare_power_failure(self, cluster: Cluster) -> None:
         """Make the last moments before the power fails likely to expose a bug."""
 
         async def delay_syncs(delay_ms: float, duration_s: float) -> None:
             setting = replace(self.setting, sync_error=False, sync_delay_ms=delay_ms)
-            await environment.on_all(self.nodes, lambda node: environment.set_disk(node, setting))
-            await environment.sleep(duration_s)
+            await cluster.on_all(self.nodes, lambda node: cluster.environment.set_disk(node, setting))
+            await cluster.environment.sleep(duration_s)
 
         if self.setting.sync_error and self.setting.posix is True:
             # Time for one sync, which a node that retries the failed one treats as a success.

@@ -15,7 +15,8 @@ from typing import Annotated, Final
 import msgspec
 
 from splitbrain.harness.agent.measurements import DiskCounts
-from splitbrain.harness.environments.base import Capability, DiskSetting, FaultActions, Node, PacketFilter
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability, DiskSetting, Node, PacketFilter
 from splitbrain.harness.nemesis.fault import Fault
 from splitbrain.harness.nemesis.faults.packets import ReplayedPackets
 from splitbrain.harness.nemesis.faults.process import Paused
@@ -141,22 +142,22 @@ class Kill(TriggeredInjection, frozen=True, tag="kill"):
     def _effect(self) -> str:
         return "killed"
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
+    async def apply(self, cluster: Cluster) -> Mapping[Node, bool]:
         """Crash the node. If its member has left the cluster meanwhile, undo that and raise `NoTargetError`."""
-        member = environment.member(self.node)
-        was_running = await self._crash(environment)
-        if environment.members.is_vacant(self.node) or environment.member(self.node) != member:
-            await self.undo(environment)
+        member = cluster.environment.member(self.node)
+        was_running = await self._crash(cluster)
+        if cluster.members.is_vacant(self.node) or cluster.environment.member(self.node) != member:
+            await self.undo(cluster)
             raise NoTargetError(f"{self.node} has left the cluster")
         return {self.node: was_running}
 
-    async def _crash(self, environment: FaultActions) -> bool:
+    async def _crash(self, cluster: Cluster) -> bool:
         """Kill the node, and return whether it was running."""
-        return await environment.kill(self.node)
+        return await cluster.environment.kill(self.node)
 
-    async def undo(self, environment: FaultActions) -> None:
-        if not environment.members.is_vacant(self.node):
-            await environment.start(self.node)
+    async def undo(self, cluster: Cluster) -> None:
+        if not cluster.members.is_vacant(self.node):
+            await cluster.environment.start(self.node)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Require that the node was killed or stalled in a sync, and that no process is left, even on its port."""
@@ -182,19 +183,19 @@ class PowerLoss(Kill, frozen=True, tag="power"):
     def _effect(self) -> str:
         return f"loses power before step {self.step} of syncing" if self.step else "loses power"
 
-    async def _crash(self, environment: FaultActions) -> bool:
+    async def _crash(self, cluster: Cluster) -> bool:
         """Kill the node with a disk that loses and tears unsynced writes, and return whether it was running."""
         disk = DiskSetting(self.sync_delay_ms, volatile=True, torn=True, stall_at=self.step)
-        await environment.set_disk(self.node, disk)
+        await cluster.environment.set_disk(self.node, disk)
         if self.step:
-            await environment.sleep(_SYNC_S)
-        was_running = await environment.kill(self.node)
-        await environment.set_disk(self.node, DiskSetting())  # a new member may start here at any time
+            await cluster.environment.sleep(_SYNC_S)
+        was_running = await cluster.environment.kill(self.node)
+        await cluster.environment.set_disk(self.node, DiskSetting())  # a new member may start here at any time
         return was_running
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.set_disk(self.node, DiskSetting())
-        await Kill.undo(self, environment)
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.environment.set_disk(self.node, DiskSetting())
+        await Kill.undo(self, cluster)
 
 
 class Pause(TriggeredInjection, frozen=True, tag="pause"):
@@ -202,12 +203,12 @@ class Pause(TriggeredInjection, frozen=True, tag="pause"):
     def _effect(self) -> str:
         return "paused"
 
-    async def apply(self, environment: FaultActions) -> None:
-        if not await environment.pause(self.node):
+    async def apply(self, cluster: Cluster) -> None:
+        if not await cluster.environment.pause(self.node):
             raise NoTargetError(f"{self.node} is not running")
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.resume(self.node)
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.environment.resume(self.node)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         return Paused(self.nodes).evidence(observed)
@@ -221,11 +222,11 @@ class Isolation(TriggeredInjection, frozen=True, tag="cut"):
     def _effect(self) -> str:
         return "cut off"
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.isolate(self.node)
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.environment.isolate(self.node)
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.isolate(None)
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.environment.isolate(None)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         dropped = observed.caught(observed.now.nodes, PacketFilter.ISOLATE)
@@ -243,10 +244,10 @@ class Replay(TriggeredInjection, frozen=True, tag="replay"):
     def _effect(self) -> str:
         return "gets old packets again"
 
-    async def apply(self, environment: FaultActions) -> None:
-        await ReplayedPackets(self.nodes, _REPLAY_S).apply(environment)
+    async def apply(self, cluster: Cluster) -> None:
+        await ReplayedPackets(self.nodes, _REPLAY_S).apply(cluster)
 
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         """Do nothing: the packets have already been delivered."""
 
     def evidence(self, observed: Observations) -> Evidence | None:

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from random import Random
 
-from splitbrain.harness.cluster.base import ClusterObservation
-from splitbrain.harness.environments.base import Capability, FaultActions, Node
+from splitbrain.harness.cluster.base import Cluster, ClusterObservation
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
@@ -46,29 +46,29 @@ class ChangedMembers(Injection, frozen=True):
             return f"swap {', '.join(self._leaving)} for new members at {', '.join(self._joining)}"
         return f"{self.kind} {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> None:
+    async def apply(self, cluster: Cluster) -> None:
         """Start the change in the background. Raises `NoTargetError` if too few other nodes would be left."""
-        others = [node for node in environment.nodes if node not in self.nodes]
-        needed = len(environment.nodes) // 2 + 1 if self.kind == "replace" else 1
-        if environment.members.joined_nodes is not None and len(self.nodes) > 1:
+        others = [node for node in cluster.environment.nodes if node not in self.nodes]
+        needed = len(cluster.environment.nodes) // 2 + 1 if self.kind == "replace" else 1
+        if cluster.members.joined_nodes is not None and len(self.nodes) > 1:
             raise NoTargetError("the adapter changes one member at a time")
         if len(others) < needed:
-            raise NoTargetError(f"{self.kind}: too few of {len(environment.nodes)} nodes would be left")
+            raise NoTargetError(f"{self.kind}: too few of {len(cluster.environment.nodes)} nodes would be left")
         if self.kind == "remove":
-            environment.members.change(others)
+            cluster.members.change(others)
         elif self.kind == "add":
-            environment.members.change(others, environment.nodes)
+            cluster.members.change(others, cluster.environment.nodes)
         elif self.kind == "swap":
-            environment.members.change([*others, *self._leaving], [*others, *self._joining])
+            cluster.members.change([*others, *self._leaving], [*others, *self._joining])
         else:
-            await environment.on_all(self.nodes, environment.members.end)
-            environment.members.change(environment.nodes)
+            await cluster.on_all(self.nodes, cluster.members.end)
+            cluster.members.change(cluster.environment.nodes)
 
-    async def undo(self, environment: FaultActions) -> None:
-        environment.members.change(environment.nodes)
+    async def undo(self, cluster: Cluster) -> None:
+        cluster.members.change(cluster.environment.nodes)
 
-    def find_unfinished_undo(self, environment: FaultActions) -> str | None:
-        return environment.members.find_unfinished_change()
+    def find_unfinished_undo(self, cluster: Cluster) -> str | None:
+        return cluster.members.find_unfinished_change()
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Require that, by the leader's report, every old member is gone and every new one has applied entries."""

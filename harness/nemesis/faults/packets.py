@@ -11,7 +11,8 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import QueueCounts
 from splitbrain.harness.agent.network.shaping import Traffic
-from splitbrain.harness.environments.base import Capability, FaultActions, Node, PacketFilter
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability, Node, PacketFilter
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence, with_unproved_nodes
 from splitbrain.harness.nemesis.injection import (
@@ -59,11 +60,11 @@ class ShapedTraffic(Injection, frozen=True):
         words = ", ".join(f"{name} {size:g}" for name, size in asdict(self.traffic).items() if size)
         return f"{words} to {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.shape(dict.fromkeys(self.nodes, self.traffic))
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.environment.shape(dict.fromkeys(self.nodes, self.traffic))
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.shape({})
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.environment.shape({})
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Return the number of packets with each effect. Every effect must occur, and every node's filter must match
@@ -102,12 +103,14 @@ class ReplayedPackets(Injection, frozen=True):
     def describe(self) -> str:
         return f"old packets to {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> None:
-        have_any = await environment.on_all(self.nodes, lambda node: environment.redeliver_packets(node, self.replay_s))
+    async def apply(self, cluster: Cluster) -> None:
+        have_any = await cluster.on_all(
+            self.nodes, lambda node: cluster.environment.redeliver_packets(node, self.replay_s)
+        )
         if not any(have_any.values()):
             raise NoTargetError("no packets were sent there lately")
 
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         """Do nothing: packets that are in flight are still delivered."""
 
     def evidence(self, observed: Observations) -> Evidence | None:

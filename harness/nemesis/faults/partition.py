@@ -8,7 +8,8 @@ from functools import partial
 from itertools import permutations
 from random import Random
 
-from splitbrain.harness.environments.base import Capability, FaultActions, Grudge, Node, PacketFilter, Pair
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability, Grudge, Node, PacketFilter, Pair
 from splitbrain.harness.nemesis.fault import Fault, NodeFault
 from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
 from splitbrain.harness.nemesis.history import Evidence
@@ -59,11 +60,11 @@ class Partition(Injection, frozen=True):
     def describe(self) -> str:
         return describe(self.grudge)
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.cut(self.grudge)
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.environment.cut(self.grudge)
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.heal()
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.environment.heal()
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Require probes to show that every link is cut, and at least one packet of the system to be dropped on any
@@ -177,11 +178,11 @@ class ClientPartition(Injection, frozen=True):
     def describe(self) -> str:
         return f"clients from {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.cut_clients(self.nodes)
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.environment.cut_clients(self.nodes)
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.cut_clients(())
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.environment.cut_clients(())
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """One dropped client packet on any node is enough, since some of the nodes may have no clients."""

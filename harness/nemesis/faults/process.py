@@ -16,8 +16,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import PortUse
-from splitbrain.harness.cluster.base import ClusterObservation
-from splitbrain.harness.environments.base import Capability, FaultActions, Node, NodeObservation, Shutdown
+from splitbrain.harness.cluster.base import Cluster, ClusterObservation
+from splitbrain.harness.environments.base import Capability, Node, NodeObservation, Shutdown
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import NodeFault, OutageFault
@@ -41,9 +41,11 @@ class ProcessInjection(Injection, frozen=True, omit_defaults=True):
     def describe(self) -> str:
         return ", ".join(self.nodes) if self.role is None else f"{self.role} on {', '.join(self.nodes)}"
 
-    async def kill(self, environment: FaultActions, node: Node) -> bool:
+    async def kill(self, cluster: Cluster, node: Node) -> bool:
         """Kill the targeted processes of the node, and return whether they were running."""
-        return await (environment.kill(node) if self.role is None else environment.kill_role(node, self.role))
+        return await (
+            cluster.environment.kill(node) if self.role is None else cluster.programs.kill_role(node, self.role)
+        )
 
     def narrow(self, observed: Observations) -> Observations:
         """Return the observations of only the targeted processes. Other roles must neither prove nor spoil a fault."""
@@ -76,11 +78,11 @@ def _narrow(observation: ClusterObservation, role: str) -> ClusterObservation:
 
 
 class Killed(ProcessInjection, frozen=True):
-    async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
-        return await environment.on_all(self.nodes, partial(self.kill, environment))
+    async def apply(self, cluster: Cluster) -> Mapping[Node, bool]:
+        return await cluster.on_all(self.nodes, partial(self.kill, cluster))
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, environment.start)
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, cluster.environment.start)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         observed = self.narrow(observed)
@@ -128,11 +130,11 @@ class Stopped(Injection, frozen=True):
     def describe(self) -> str:
         return ", ".join(self.nodes)
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, Shutdown]:
-        return await environment.on_all(self.nodes, partial(environment.stop, timeout_s=self.timeout_s))
+    async def apply(self, cluster: Cluster) -> Mapping[Node, Shutdown]:
+        return await cluster.on_all(self.nodes, partial(cluster.environment.stop, timeout_s=self.timeout_s))
 
-    async def undo(self, environment: FaultActions) -> None:
-        await Killed(self.nodes).undo(environment)
+    async def undo(self, cluster: Cluster) -> None:
+        await Killed(self.nodes).undo(cluster)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         outcomes = {node: hit for node, hit in (observed.hit or {}).items() if isinstance(hit, Shutdown)}
@@ -171,12 +173,12 @@ class ShutdownFault(OutageFault, frozen=True, kw_only=True):
 
 
 class Paused(ProcessInjection, frozen=True):
-    async def apply(self, environment: FaultActions) -> None:
-        pause = environment.pause if self.role is None else partial(environment.pause_role, role=self.role)
-        await environment.on_all(self.nodes, pause)
+    async def apply(self, cluster: Cluster) -> None:
+        pause = cluster.environment.pause if self.role is None else partial(cluster.programs.pause_role, role=self.role)
+        await cluster.on_all(self.nodes, pause)
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, environment.resume)
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, cluster.environment.resume)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         observed = self.narrow(observed)
@@ -217,15 +219,15 @@ class PauseFault(OutageFault, frozen=True, kw_only=True):
 
 
 class Restarted(ProcessInjection, frozen=True):
-    async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
+    async def apply(self, cluster: Cluster) -> Mapping[Node, bool]:
         async def restart(node: Node) -> bool:
-            was_running = await self.kill(environment, node)
-            await environment.start(node)
+            was_running = await self.kill(cluster, node)
+            await cluster.environment.start(node)
             return was_running
 
-        return await environment.on_all(self.nodes, restart)
+        return await cluster.on_all(self.nodes, restart)
 
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         """Do nothing: the nodes have been started, and another fault may have killed them since."""
 
     def evidence(self, observed: Observations) -> Evidence | None:

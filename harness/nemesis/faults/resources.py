@@ -12,7 +12,8 @@ from random import Random
 import msgspec
 
 from splitbrain.harness.agent.measurements import CpuQuota, MemoryUse, Slowdown
-from splitbrain.harness.environments.base import Capability, FaultActions
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
@@ -34,11 +35,11 @@ class DutyCycle(Injection, frozen=True):
     def describe(self) -> str:
         return f"{', '.join(self.nodes)} without {self.share:.0%} of the time"
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.slow(node, self.share))
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.slow(node, self.share))
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.slow(node, 0))
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.slow(node, 0))
 
     def evidence(self, observed: Observations) -> Evidence | None:
         shares = {node: observed.now.nodes[node].get(Slowdown).stopped_share for node in self.nodes}
@@ -65,11 +66,11 @@ class Throttled(Injection, frozen=True):
     def describe(self) -> str:
         return f"{', '.join(self.nodes)} with {self.quota_ms:g} ms of a processor in 100"
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.throttle(node, self.quota_ms))
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.throttle(node, self.quota_ms))
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.throttle(node, 0))
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.throttle(node, 0))
 
     def evidence(self, observed: Observations) -> Evidence | None:
         throttled = nonzero_counts(
@@ -119,11 +120,11 @@ class MemoryPressure(Injection, frozen=True):
     def describe(self) -> str:
         return f"{round(self.megabytes)} MB beside {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.consume_memory(node, round(self.megabytes)))
+    async def apply(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.consume_memory(node, round(self.megabytes)))
 
-    async def undo(self, environment: FaultActions) -> None:
-        await environment.on_all(self.nodes, lambda node: environment.consume_memory(node, 0))
+    async def undo(self, cluster: Cluster) -> None:
+        await cluster.on_all(self.nodes, lambda node: cluster.environment.consume_memory(node, 0))
 
     def evidence(self, observed: Observations) -> Evidence | None:
         allocated = {node: observed.now.nodes[node].get(MemoryUse).megabytes for node in self.nodes}

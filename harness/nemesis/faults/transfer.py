@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from random import Random
 
-from splitbrain.harness.environments.base import Capability, FaultActions, Node
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
@@ -16,15 +17,15 @@ class Transferred(Injection, frozen=True):
     def describe(self) -> str:
         return f"to {', '.join(self.nodes)}"
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, bool]:
+    async def apply(self, cluster: Cluster) -> Mapping[Node, bool]:
         """Ask the leader to hand over, and return whether it agreed. Raises `NoTargetError` if it did not."""
-        refusals = await environment.on_all(self.nodes, environment.members.transfer)
+        refusals = await cluster.on_all(self.nodes, cluster.members.transfer)
         agreed = {node: refusal is None for node, refusal in refusals.items()}
         if not any(agreed.values()):
             raise NoTargetError(f"no leader agreed to hand over {self.describe()}: {refusals[self.nodes[0]]}")
         return agreed
 
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         """Do nothing: the current leader may remain leader."""
 
     def evidence(self, observed: Observations) -> Evidence | None:

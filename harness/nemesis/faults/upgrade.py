@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from random import Random
 
-from splitbrain.harness.environments.base import Capability, FaultActions, Node
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nemesis.fault import NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
@@ -16,15 +17,15 @@ class Upgraded(Injection, frozen=True):
     def describe(self) -> str:
         return ", ".join(self.nodes)
 
-    async def apply(self, environment: FaultActions) -> Mapping[Node, str | None]:
-        versions = await environment.on_all(self.nodes, environment.upgrade)
+    async def apply(self, cluster: Cluster) -> Mapping[Node, str | None]:
+        versions = await cluster.on_all(self.nodes, cluster.programs.upgrade)
         if not any(versions.values()):  # only a schedule can ask for that
             raise NoTargetError(f"already upgraded: {', '.join(self.nodes)}")
         return versions
 
-    async def undo(self, environment: FaultActions) -> None:
+    async def undo(self, cluster: Cluster) -> None:
         """Keep the new version, but start the nodes in case `apply` failed after stopping them."""
-        await environment.on_all(self.nodes, environment.start)
+        await cluster.on_all(self.nodes, cluster.environment.start)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """A new version that exits at once has no pid, but was started: the recovery check blames the system."""

@@ -11,7 +11,6 @@ from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.liveness import crash_violation
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.cluster.damage import DamagedNodes
 from splitbrain.harness.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.testing.keywords import define_case
@@ -21,10 +20,6 @@ ABORTED = -6
 
 class Machines:
     """An environment in which some nodes have ended, each with its statuses so far and its last log line."""
-
-    @property
-    def damaged(self):
-        return DamagedNodes(self, Db())
 
     nodes = ("n1", "n2", "n3")
 

@@ -30,11 +30,12 @@ def run_check(directory, check, has_recovered=True):
         (run / "n1" / "node.log").write_text("ready\n")
 
     environment = SimpleNamespace(nodes=("n1", "n2"), fetch=fetch, location=lambda node: f"at {node}")
-    environment.damaged = SimpleNamespace(absent=())
     environment.call_adapter = lambda function, *arguments: function(*arguments)
     events = [Event(index=at, time=at, type=kind, process=0, f="read") for at, kind in enumerate(["invoke", "ok"])]
     system = type("Kv", (System,), {"checks": [check]})()
-    (row,) = asyncio.run(run_custom_checks(system, environment, events, directory, has_recovered)).values()
+    (row,) = asyncio.run(
+        run_custom_checks(system, environment, events, directory, environment.nodes if has_recovered else None)
+    ).values()
     return row
 
 

@@ -114,7 +114,7 @@ class World:
         self.cluster = Cluster(self.environment, system)
         self.trail = NoInjection.trail = Trail(fails=set(fails))
         self.ledger = Ledger(self.trail)
-        self.controller = FaultController(self.environment, self.cluster, self.ledger, Random(1))
+        self.controller = FaultController(self.cluster, self.ledger, Random(1))
 
     def run(self, test):
         """Return what `test()` returns on the healthy cluster."""
@@ -425,6 +425,6 @@ def test_no_fault_is_drawn_while_the_cluster_is_down(tmp_path, completions, now_
     events = [Event(time=0, type=kind, process=0, f="write") for kind in completions]
     world = World(tmp_path, ())
     down = partial(is_down, events, now_s * 10**9)
-    controller = FaultController(world.environment, world.cluster, world.ledger, Random(1), down)
+    controller = FaultController(world.cluster, world.ledger, Random(1), down)
     world.run(lambda: controller.begin(Imagined()))
     assert ("apply" in world.trail.steps) == begins

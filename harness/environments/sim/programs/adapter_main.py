@@ -126,13 +126,13 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     @cached_property
     def _fault_methods(self) -> FaultMethods:
-        return FaultMethods(self, self.system, self._request)
+        return FaultMethods(self, self.system)
 
     async def call_fault(self, name: str, method: str, node: Node) -> object:
-        return await self._fault_methods.call(name, method, node)
+        return await self._fault_methods.call(name, method, node, self._request)
 
     def _request(self, *arguments: object) -> object:
-        """Have the harness call `CustomFaultCalls.control`, and block this thread until it has."""
+        """Have the harness call `CustomFaults.control`, and block this thread until it has."""
         self._requests.append(future := Future[object]())
         self._harness.send(pickle.dumps((REQUEST, (len(self._requests) - 1, *arguments))))
         return future.result()

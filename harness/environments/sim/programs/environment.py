@@ -8,7 +8,7 @@ import shutil
 import sys
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
-from functools import lru_cache, partial
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, TypeVar, TypeVarTuple
 
@@ -17,17 +17,16 @@ from msgspec.structs import replace
 from splitbrain.harness.agent.data_files import list_data_paths
 from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
 from splitbrain.harness.agent.stray_data import StrayData
-from splitbrain.harness.cluster.custom_faults import CustomFaultCalls
-from splitbrain.harness.cluster.damage import DamagedNodes
-from splitbrain.harness.cluster.membership import create_members
 from splitbrain.harness.environments.base import (
     Capability,
     ClockSetting,
     DiskSetting,
+    FaultControl,
     Node,
     NodeObservation,
     OutputRange,
     Pair,
+    Programs,
     Shutdown,
 )
 from splitbrain.harness.environments.real.runtime import boot_id
@@ -67,7 +66,7 @@ _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
 _PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
 
 
-class ProgramEnvironment(SimulatedEnvironment):
+class ProgramEnvironment(SimulatedEnvironment, Programs):
     """Simulated nodes that run the adapter's commands. Only with `has_disk_faults` are unsynced writes tracked.
 
     The adapter's process creates its own `system`: it finds the class by `system_name`, and passes it `keywords`.
@@ -97,10 +96,6 @@ class ProgramEnvironment(SimulatedEnvironment):
         self._notify_log: Callable[[Node, str, str], None] = lambda node, pattern, line: None
         self._searches: dict[Node, StrayData] = {}
         self.stray_data: StrayDataSearch = StrayDataSearch(self._search, self._opened_files.list_written, system.logs)
-        self.members, self.damaged = create_members(self, system), DamagedNodes(self, system)
-        self.custom_faults: CustomFaultCalls = CustomFaultCalls(
-            self, system, partial(self._call_own, AdapterSide.call_fault)
-        )
         if not defines_upgrade_command(system):
             self.capabilities -= {Capability.UPGRADE}
 
@@ -224,10 +219,14 @@ class ProgramEnvironment(SimulatedEnvironment):
     async def _call_own(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
         return await self._adapter.call_own(method, *arguments)
 
+    async def call_fault(self, name: str, method: str, node: Node, control: FaultControl) -> object:
+        self._control = control
+        return await self._call_own(AdapterSide.call_fault, name, method, node)
+
     async def _control_node(self, number: int, *request: Any) -> None:  # noqa: ANN401
         """Carry out `NodeLocation.stop` or the like for a custom fault, and send it the outcome."""
         try:
-            result, error = await self.custom_faults.control(*request), None
+            result, error = await self._control(*request), None
         except EnvironmentFailure as failure:
             result, error = None, str(failure)
         await self._call_own(AdapterSide.complete_request, number, result, error)

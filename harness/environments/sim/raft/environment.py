@@ -17,8 +17,6 @@ from random import Random
 import msgspec
 
 from splitbrain.harness.agent.measurements import DiskCounts, ProcessExit, Slowdown
-from splitbrain.harness.cluster.damage import DamagedNodes
-from splitbrain.harness.cluster.membership import Members
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Node, NodeObservation, Shutdown
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, SimRuntime, Timeout
@@ -120,7 +118,6 @@ class SimEnvironment(SimulatedEnvironment):
         self._contacted: set[Node] = set()
         self._subscribers: dict[str, Callable[[Node, str, int], None]] = {}
         self._recording: Recording | None = None
-        self.members, self.damaged = Members(self, system), DamagedNodes(self, system)
 
     @classmethod
     def why_unavailable(cls) -> str | None:

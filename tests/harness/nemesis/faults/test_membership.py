@@ -32,7 +32,7 @@ def simulated(tmp_path):
         nodes = names(count)
         environment = SimEnvironment(nodes, lambda notice: None, Raft(), 1, tmp_path)
         cluster = Cluster(environment, Raft())
-        controller = FaultController(environment, cluster, NullUndoLog(), Random(1))
+        controller = FaultController(cluster, NullUndoLog(), Random(1))
 
         async def main():
             await environment.setup()

@@ -11,8 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain import NodeStatus, System, simulate
-from splitbrain.harness.cluster.base import ClusterObservation
-from splitbrain.harness.cluster.damage import DamagedNodes
+from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.definition import define, with_schedule
 from splitbrain.harness.environments.base import Capability, NodeObservation
 from splitbrain.harness.environments.sim.programs import support
@@ -168,10 +167,12 @@ def test_recorded_damage_is_repeated(run):
 
 def test_a_node_has_caught_up_once_it_has_what_all_others_had():
     class Environment:
+        on_all = None
+
         def spawn(self, task):
             task.close()
 
-    damaged, nodes = DamagedNodes(Environment(), System()), dict.fromkeys(("n1", "n2", "n3"), NodeObservation(1))
+    damaged, nodes = Cluster(Environment(), System()).damaged, dict.fromkeys(("n1", "n2", "n3"), NodeObservation(1))
     damaged.restart("n1", is_empty=True)
     damaged._starting.clear()
     for lasts, unrecovered in [((5, 5), {"n1"}), ((5, 5, 9), {"n1"}), ((9, 12, 12), set())]:

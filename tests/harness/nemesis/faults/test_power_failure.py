@@ -6,8 +6,10 @@ import asyncio
 
 import pytest
 
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import DiskSetting
 from splitbrain.harness.nemesis.faults.disk import FaultyDisks
+from splitbrain.harness.systems.base import System
 
 
 class RecordingNodes:
@@ -46,6 +48,6 @@ class RecordingNodes:
 )
 def test_all_nodes_are_down_before_the_first_is_back(setting, first_steps):
     nodes = RecordingNodes()
-    asyncio.run(FaultyDisks(("n1", "n2"), "lose", DiskSetting(volatile=True, **setting)).undo(nodes))
+    asyncio.run(FaultyDisks(("n1", "n2"), "lose", DiskSetting(volatile=True, **setting)).undo(Cluster(nodes, System())))
     before_start = nodes.steps[: nodes.steps.index("start n1")]
     assert list(dict.fromkeys(before_start)) == [*first_steps, "kill n1", "kill n2"]

@@ -81,9 +81,7 @@ def on_cluster(way, body):
         try:
             await environment.setup()
             assert await Cluster(environment, system).form(60) is None
-            await body(
-                environment, FaultController(environment, Cluster(environment, system), NullUndoLog(), Random(1))
-            )
+            await body(environment, FaultController(Cluster(environment, system), NullUndoLog(), Random(1)))
         finally:
             await environment.teardown()
 

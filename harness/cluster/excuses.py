@@ -7,29 +7,17 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.agent.measurements import ProcessExit
-
-
-class OutputRange(NamedTuple):
-    """A range of the bytes that a node has printed, which a fault explains or, without `is_certain`, may explain."""
-
-    begin: int
-    end: float
-    is_certain: bool = True
+from splitbrain.harness.environments.base import Machines, OutputRange
 
 
 class Excuses:
     """A node is excused for as long as it has a reason, such as the name of a fault."""
 
-    def __init__(
-        self,
-        list_exits: Callable[[str], Awaitable[Sequence[ProcessExit]]],
-        count_printed_bytes: Callable[[str], Awaitable[int]],
-    ) -> None:
-        self._list_exits, self._count_printed_bytes = list_exits, count_printed_bytes
+    def __init__(self, machines: Machines) -> None:
+        self._machines = machines
         self._reasons: defaultdict[str, set[str]] = defaultdict(set)
         self._is_excused: dict[tuple[str, int, int, int], bool] = {}
         self._output: dict[str, list[OutputRange]] = {}
@@ -41,7 +29,7 @@ class Excuses:
 
     async def begin(self, node: str, reason: str) -> None:
         await self.list_unexcused_exits(node)
-        printed = await self._count_printed_bytes(node)
+        printed = await self._machines.count_printed_bytes(node)
         if not self._reasons[node]:
             self._output.setdefault(node, []).append(OutputRange(printed, math.inf))
         self._reasons[node].add(reason)
@@ -50,7 +38,7 @@ class Excuses:
         """Withdraw the reason, if the node has it."""
         if reason in self._reasons[node]:
             await self.list_unexcused_exits(node)
-            printed = await self._count_printed_bytes(node)
+            printed = await self._machines.count_printed_bytes(node)
             self._reasons[node].discard(reason)
             if not self._reasons[node]:
                 self._output[node][-1] = self._output[node][-1]._replace(end=printed)
@@ -58,7 +46,7 @@ class Excuses:
     async def list_unexcused_exits(self, node: str) -> list[ProcessExit]:
         """Return the node's exits that the harness did not cause, except those of a period in which it was excused."""
         counts, unexcused = Counter[tuple[int, int]](), []
-        for ending in await self._list_exits(node):
+        for ending in await self._machines.unexpected_exits(node):
             counts[ending.pid, ending.code] += 1  # all containers have pid 0
             key = node, ending.pid, ending.code, counts[ending.pid, ending.code]
             if not self._is_excused.setdefault(key, bool(self._reasons[node])):
