@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Collection
 from random import Random
 
@@ -14,6 +15,7 @@ from splitbrain.harness.clients.cas_objects import TRANSITIONS
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.escape import short
+from splitbrain.harness.explore.plan import apply_profile, follows_from_seed
 from splitbrain.harness.explore.profiles import MIX
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
@@ -33,6 +35,7 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import is_included, list_unsupported, missing_capabilities
 from splitbrain.harness.options import Options, Settings, parse_concurrency
+from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.support import declares, find_client_command
@@ -40,7 +43,6 @@ from splitbrain.harness.test import (
     LOAD_OPTIONS,
     MIN_NODES_FOR_LASTING_FAULT,
     Test,
-    apply_profile,
     format_tuning,
     may_assign_timeouts,
     merge_settings,
@@ -102,6 +104,13 @@ def define(
     test = test if scenario is None else with_scenario(test, scenario)
     test = test if schedule is None else with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
     return apply_profile(validate_test(test, runs_own_code=True))
+
+
+def format_command(test: Test, run: str = "RUN") -> str:
+    """Return the command that runs the test again. If no options can express the test, it replays `run`."""
+    if test.is_scripted or not follows_from_seed(test):
+        return replay_command(run, test)
+    return shlex.join(["splitbrain", "run", *options.to_arguments(test.options()), "--seed", str(test.seed)])
 
 
 def ask_client(system: type[System], option: str | None, say: Callable[[str], None]) -> Collection[str] | None:

@@ -29,6 +29,7 @@ from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.points import describe_missed_point, list_point_rows, name_point
 from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
+from splitbrain.harness.definition import format_command
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
@@ -147,7 +148,7 @@ def judge(
         leader_changes=leader_changes,
         seed=test.seed,
         version=test.version,
-        command=test.command(run),
+        command=format_command(test, run),
         digest=observations.digest,
         origin=observations.origin,
         began_ns=observations.began_ns,

@@ -20,6 +20,7 @@ from splitbrain.harness.definition import fix_tuning, with_scenario, with_schedu
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.explore.plan import follows_from_seed
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.replay.artefact import Artefact, read_artefact
 from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
@@ -97,7 +98,7 @@ def export_command(
 def _make_repeatable(artefact: Artefact) -> Artefact:
     """Return the artefact, with the recorded faults in its test if the seed would now draw others."""
     test = artefact.definition
-    if test.follows_from_seed:
+    if follows_from_seed(test):
         return artefact
     return msgspec.structs.replace(artefact, definition=validate_test(with_schedule(test, artefact.schedule)))
 

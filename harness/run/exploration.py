@@ -12,6 +12,7 @@ from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
+from splitbrain.harness.explore.plan import find_situation
 from splitbrain.harness.explore.sweep import CRASHES, KILL, Aim, Failure
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
@@ -112,7 +113,7 @@ class ExplorationSession(ScenarioSession):
     @property
     def _situation(self) -> profiles.Situation:
         """What the test has. Once the nodes are set up, it lacks the faults that are not possible on them."""
-        situation = self.test.situation
+        situation = find_situation(self.test)
         return situation if self._possible is None else replace(situation, faults=self._possible)
 
     @property

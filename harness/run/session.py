@@ -511,7 +511,7 @@ class Session:
         environment, obstacles = self.environment, await self.environment.find_obstacles()
         test = msgspec.structs.replace(self.test, nemesis=self._fault_specs)
         faults, skipped = select_run_faults(test, self.system, environment.name, environment.capabilities, obstacles)
-        self.observations.skipped = {**skipped, **self.test.list_unexplored()}
+        self.observations.skipped = {**skipped, **list_unexplored(self.test)}
         if self.test.names_points and (reason := await self._describe_missing_points()):
             raise UsageError(f"crash points are not possible: {reason}")
         return faults

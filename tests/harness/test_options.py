@@ -12,6 +12,7 @@ from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import Axes, Plan
 from splitbrain.harness.cli import build_application
 from splitbrain.harness.commands.campaign import PlanOptions
+from splitbrain.harness.definition import format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import DERIVED_FIELDS, OPTIONS, PLAN_KEYS, to_arguments
 from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
@@ -64,7 +65,7 @@ def test_a_value_gets_from_a_marker_through_the_stored_test_to_the_command_that_
     stored = msgspec.json.decode(msgspec.json.encode(test), type=Test)
     cell, _ = parse_run_command(stored.command())
     assert getattr(cell, name) == example_of(name)
-    assert OPTIONS[name].flag not in define_case(seed=1).command()
+    assert OPTIONS[name].flag not in format_command(define_case(seed=1))
 
 
 def test_stored_records_keep_the_order_of_their_fields():

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from splitbrain import simulate
 from splitbrain.harness import swarm
 from splitbrain.harness.cli import call
+from splitbrain.harness.definition import format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.replay.artefact import build_artefact, build_replay_test, read_artefact
@@ -105,9 +106,9 @@ def test_a_drawn_lasting_fault_waits_until_the_membership_is_complete():
 
 def test_the_command_has_the_options_as_requested_unless_they_would_draw_another_test():
     test = define_case(seed=LEASES, nemesis="all", tuning="random")
-    assert "--nemesis all:interval=5 " in test.command()
-    assert "--tuning random " in test.command()
-    assert replace(test, seed=LEASES + 1).command("RUN") == "splitbrain replay RUN"
+    assert "--nemesis all:interval=5 " in format_command(test)
+    assert "--tuning random " in format_command(test)
+    assert format_command(replace(test, seed=LEASES + 1), "RUN") == "splitbrain replay RUN"
 
 
 def test_what_a_record_says_was_requested_is_validated():

@@ -17,7 +17,7 @@ from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.compose import program
 from splitbrain.harness.compose.project import Project
 from splitbrain.harness.compose.section import suggest_section
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition import define, format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.replay.artefact import build_artefact
@@ -160,7 +160,7 @@ def test_the_file_determines_the_nodes_and_the_environment(file):
 
 def test_a_record_cannot_supply_the_file(file):
     test = define(Options(system=file, env="docker"), 1)
-    assert f"--compose {file}" in test.command()
+    assert f"--compose {file}" in format_command(test)
     with pytest.raises(UsageError, match="--compose"):
         with_code(test)
 
@@ -190,7 +190,7 @@ def test_init_takes_a_primary_for_a_node_and_an_init_container_for_none(tmp_path
 
 
 def test_the_catalogue_knows_which_file_and_client_a_run_tested(file):
-    cell, _ = parse_run_command(define(Options(system=file, env="docker", client="true 'a b'"), 1).command())
+    cell, _ = parse_run_command(format_command(define(Options(system=file, env="docker", client="true 'a b'"), 1)))
     assert (cell.system, cell.client) == (file, "true 'a b'")
 
 

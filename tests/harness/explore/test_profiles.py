@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain import simulate
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition import define, format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.profiles import POINT_PROFILES, PROFILES
 from splitbrain.harness.options import Options
@@ -49,7 +49,7 @@ def test_consecutive_seeds_cover_all_profiles(first):
 )
 def test_what_is_not_possible_is_skipped_and_listed(options, missing):
     assert list_profiles(**options) == PROFILES.keys() - missing
-    listed = {name for key in explore(**options).list_unexplored() for name in key.split(" ", 1)[-1].split(", ")}
+    listed = {name for key in list_unexplored(explore(**options)) for name in key.split(" ", 1)[-1].split(", ")}
     assert all(name in listed or "points" in listed for name in missing)
 
 
@@ -117,8 +117,8 @@ def test_options_of_the_user_win_even_at_their_default():
 )
 def test_the_command_and_the_stored_test_give_the_same_test(seed, options):
     test = explore(seed, **options)
-    cell, parsed_seed = parse_run_command(test.command())
-    stated = [word[2:] for word in shlex.split(test.command()) if word.startswith("--")]
+    cell, parsed_seed = parse_run_command(format_command(test))
+    stated = [word[2:] for word in shlex.split(format_command(test)) if word.startswith("--")]
     assert define(Options(**cell.to_options(True)), parsed_seed, given=stated) == test
     assert validate_test(msgspec.json.decode(msgspec.json.encode(test), type=Test)) == test
 

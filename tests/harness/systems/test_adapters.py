@@ -15,7 +15,7 @@ import pytest
 
 from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition import define, with_schedule
+from splitbrain.harness.definition import define, format_command, with_schedule
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
@@ -193,7 +193,7 @@ def test_the_commands_that_a_run_names_can_be_pasted(own_workload, capfd):
 
 def test_a_run_with_a_schedule_names_its_own_code_to_be_run_again(kv):
     test = with_schedule(define(Options(env="local", system="kv.py", nemesis="none"), seed=1), ())
-    assert test.command("my run") == "splitbrain replay 'my run' --system kv.py"
+    assert format_command(test, "my run") == "splitbrain replay 'my run' --system kv.py"
 
 
 @pytest.mark.slow

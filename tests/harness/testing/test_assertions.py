@@ -10,6 +10,7 @@ from hypothesis import find as find_example
 
 from splitbrain.checkers import History, HistoryError, Operation, Verdict, check, models
 from splitbrain.checkers.result import Result
+from splitbrain.harness.definition import format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import find_schedule_problems
@@ -74,7 +75,7 @@ def test_what_cannot_be_judged_is_no_failed_assertion():
 
 def test_a_definition_is_in_the_words_of_the_command_line():
     test = define_case(seed=3, nodes=3, nemesis="partition:leader,kill", interval=2, time_limit=4, mutant="Q1")
-    assert test.command() == (
+    assert format_command(test) == (
         "splitbrain run --env sim --nodes 3 --workload cas-register "
         "--nemesis partition:leader:interval=2,kill:interval=2 "
         "--concurrency 6 --rate 200 --time-limit 4 --mutant Q1 --seed 3"

@@ -16,7 +16,7 @@ from splitbrain.harness.campaign.gate.decision import list_required_faults
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.load import load_plan, parse_seeds
 from splitbrain.harness.campaign.plan.schema import Plan
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition import format_command, node_names
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import parse_nemesis
@@ -223,7 +223,7 @@ def test_a_cell_is_read_back_from_the_command_that_a_run_names(mutant):
         environment="sim", nodes=node_names(3), workload="cas-register", nemesis=parse_nemesis("partition,kill", 2.0),
         time_limit_s=10.0, rate=20.0, concurrency=6, seed=11, mutant=mutant,
     )  # fmt: skip
-    cell, seed = parse_run_command(test.command())
+    cell, seed = parse_run_command(format_command(test))
     assert (cell.env, cell.nodes, cell.rate, cell.mutant, seed) == ("sim", 3, 20.0, mutant, 11)
     assert list(list_required_faults(cell)) == ["partition", "kill"]
     assert parse_run_command(" ".join(["splitbrain run", *arguments_of(cell), "--seed 11"])) == (cell, 11)
