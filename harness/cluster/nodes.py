@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from splitbrain.harness.cluster.excuses import Excuses
 from splitbrain.harness.cluster.leadership import Leadership
-from splitbrain.harness.environments.base import Environment, Node, Programs
+from splitbrain.harness.environments.base import Capability, Environment, Node, Programs
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.systems.base import NodeStatus, System
 
@@ -32,6 +32,12 @@ class LiveNodes:
         if not isinstance(self.environment, Programs):
             raise EnvironmentFailure(f"the nodes of {self.environment.name} have no processes or files")
         return self.environment
+
+    async def describe_missing_points(self) -> str | None:
+        """Return why the nodes cannot be held at crash points; None if they can."""
+        if self.environment.points is not None:
+            return None
+        return (await self.environment.find_obstacles()).get(Capability.DISK, "the nodes have no disk layer")
 
     async def is_any_running(self, nodes: Collection[Node]) -> bool:
         return any((await self.environment.on_all(sorted(nodes), self.environment.is_running)).values())

@@ -18,10 +18,8 @@ from splitbrain.harness.checks.exercised import PointRow, sum_point_rows
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run.exploration import ExplorationSession
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS
-from splitbrain.harness.run.runner import create_session, execute_and_check, save_results
-from splitbrain.harness.run.scenario import ScenarioSession
+from splitbrain.harness.run.runner import create_session, create_source, execute_and_check, save_results
 from splitbrain.harness.store import DEFINITION, RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
@@ -37,16 +35,13 @@ def run_first_starts(
     """Do what `runner.run` does, on new clusters from `renew`, until one fails or the time limit has passed."""
     kept, now_ns = {DEFINITION, *(path.name for path in directory.path.iterdir())}, environment.now_ns
     control, points, misses, deadline_ns = None, list[PointRow](), 0, 0
+    source = create_source(test, system, directory, environment.say)
     for number in count():
-        session = create_session(test, environment, system, directory)
-        assert isinstance(session, ScenarioSession)
-        session.control = control
-        if isinstance(session, ExplorationSession):
-            session.may_retry, session.is_last_try = number == 1, misses + 1 == MAX_INCOMPLETE_ROUNDS
+        session = create_session(test, environment, system, directory, source, control=control)
         results, events = execute_and_check(session)
         points = sum_point_rows([*points, *(results.points or ())])
         if control is None:
-            control, deadline_ns = session, now_ns() + int(test.time_limit_s * 1e9)
+            control, deadline_ns = session.observations, now_ns() + int(test.time_limit_s * 1e9)
         misses = 0 if results.faults or not number else misses + 1
         if results.faults:
             is_over = results.verdict is not Verdict.VALID or now_ns() >= deadline_ns or not _has_hit(results)

@@ -1,12 +1,13 @@
-"""The rounds of a scenario. Each assigns the roles, and plays the steps while clients work on new keys.
+"""The rounds of a run. Each assigns the roles, and plays the steps while clients work on new keys.
 
-The runner heals the cluster, reads the keys and checks the history after each round.
+A `RoundSource` supplies the steps. The session heals the cluster, reads the keys and checks the history after each.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from random import Random
+from typing import Protocol
 
 import msgspec
 
@@ -16,8 +17,10 @@ from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Generator, Until
+from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
 from splitbrain.harness.nemesis.scenario import assign_roles
+from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.history_file import HistoryFile
 
@@ -28,6 +31,31 @@ _READY_TIMEOUT_S = 10.0
 
 MAX_INCOMPLETE_ROUNDS = 3
 """How many rounds a run tries, even after its time limit, while none has carried out every step."""
+
+
+class RoundSource(Protocol):
+    """Supplies the steps of each round: those of a scenario (`run.scenario`), or drawn ones (`run.exploration`)."""
+
+    fault_specs: tuple[NemesisSpec, ...]
+    """The faults that the steps may start."""
+    records_steps: bool
+    """Whether a replay needs the steps of each round, because those of the test would not repeat it."""
+    random: Random
+
+    async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
+        """Return why the rounds cannot be played with these faults, if that is known by now."""
+
+    def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
+        """Return the steps of the next round. `patience_s` bounds each of their waits for the cluster."""
+
+    def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
+        """Return the fault of a `start` step."""
+
+    def note_outcome(self, played: Played, has_failed: bool) -> None:
+        """Learn from a round that is over."""
+
+    def needs_another_round(self, rounds: Sequence[Round]) -> bool:
+        """Return whether to go on after these rounds, none of which has failed."""
 
 
 def needs_another_round(rounds: Sequence[Round], time_limit_s: float) -> bool:

@@ -11,16 +11,20 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.checks.custom import build_unknown_row, run_custom_checks
 from splitbrain.harness.checks.exits import ExitMonitor, ExitPolicy
+from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import measure_logs
-from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.clients.base import Client, is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Environment
+from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
+from splitbrain.harness.explore.plan import list_unexplored
 from splitbrain.harness.generator import (
     EXHAUSTED,
     After,
@@ -42,17 +46,20 @@ from splitbrain.harness.nemesis import explicit_schedule, random_schedule
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import CustomFault, stop_abandoned_faults
+from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.process import RestartFault, require_known_role
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.nemesis.option import NemesisSpec
+from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
+from splitbrain.harness.nemesis.scenario import Wait, WaitForLog, assign_roles, find_first_start
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.triggers import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.driver import Driver, Handler, Preparable, Worker
-from splitbrain.harness.run.fail_fast import ViolationWatch
+from splitbrain.harness.run.fail_fast import ViolationWatch, is_due_for_check
 from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.rounds import RoundPlayer, RoundSource, watch_updates
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.checks import list_checks
@@ -69,12 +76,22 @@ _SHORT_RECOVERY_LIMIT_S = 10.0
 _MIN_RETRY_INTERVAL_S = 0.1
 """The minimum time between attempts to read unserved keys. Without it, a cluster that refuses at once is flooded."""
 
+_SHORT_HISTORY_EVENTS = 20_000
+
+_CALM = Script([Wait(0.5)])
+"""What follows a first start: clients work briefly, to show that the cluster serves them."""
+
 RANDOM_STREAMS = ("generator", "clients", NEMESIS)
 """The names of a test's random streams. Each is seeded separately, so draws from one do not affect the others."""
 
 
 class Session:
-    """One execution of a test, from setup to teardown."""
+    """One execution of a test, from setup to teardown. Its faults are random or scheduled, unless it has a `source`.
+
+    Each round from that has all phases from the main phase to the custom checks, except the closing faults. A cluster
+    that is crashed in its first start has only that round. It needs a `control`: the observations of an earlier cluster
+    that was left alone (`run.first_start`).
+    """
 
     def __init__(
         self,
@@ -84,6 +101,8 @@ class Session:
         directory: RunDirectory,
         recorder: HistoryFile,
         issued: list[ScheduledOperation] | None = None,
+        source: RoundSource | None = None,
+        control: RunObservations | None = None,
     ) -> None:
         self.test = test
         self.environment = environment
@@ -105,7 +124,11 @@ class Session:
         )
         self.leftovers: str | None = None
         """If teardown was incomplete, a hint on how to remove what it left behind."""
-        self._issued = issued
+        self._issued, self._source, self._control = issued, source, control
+        self._fault_specs = test.nemesis if source is None else source.fault_specs
+        self._first_script: Script | None = None
+        self._first_start: Played | None = None
+        self._checked_length = 0
         self._policy = environment.policy
         self._workload = test.new_workload()
         self._exit_watch = ExitMonitor(environment, self.cluster.excuses)
@@ -123,6 +146,8 @@ class Session:
         An `EnvironmentFailure` during setup or a phase is recorded in `observations`. One during teardown, or while the
         undo log is created, propagates.
         """
+        if self._source is not None and self._control is not None:
+            self._watch_first_start(self._source, self._control)
         remains = self.environment.cleanup_record()
         if remains is not None:
             self.undo_log = FileUndoLog(RunEntry(self.environment.name, str(self.directory.path), remains))
@@ -148,55 +173,62 @@ class Session:
         """Run the phases between the start of the nodes and teardown."""
         for spec in self._fault_specs:
             require_known_role(spec.name, spec.given, self.environment.roles())
-        if (cluster := await self._set_up()) is None:
+        if not await self._set_up():
             await self._collect_observations([])
             return
         faults = await self._select_faults()
         workers = await self._prepare_workers()
         await self.environment.sync_baseline()  # installers and initdb need not be crash-safe
-        controller, injector = self._create_nemesis(cluster)
+        controller, injector = self._create_nemesis()
         if self._policy.watches_machines:
-            monitors.start_recording(cluster, self.directory.path, controller.unreachable_nodes)
+            monitors.start_recording(self.cluster, self.directory.path, controller.unreachable_nodes)
         with closing(injector):
             driver = self._create_driver(workers, injector)
             self.observations.began_ns = self.observations.began_ns or self.environment.now_ns()
             if self.test.fail_fast and self._policy.watches_traces and self.observations.traces is not None:
                 self.environment.spawn(self._violation_watch.watch_traces(self.observations.traces))
-            await self._test_cluster(cluster, driver, injector, faults)
+            await self._test_cluster(driver, injector, faults)
         await self._collect_observations(workers)
 
-    async def _test_cluster(
-        self, cluster: Cluster, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
-    ) -> None:
-        """Run the phases from the main phase to the custom checks."""
+    async def _test_cluster(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
+        """Run the phases from the main phase to the custom checks. If rounds are not possible, faults are random."""
+        if (source := self._source) is not None:
+            if (obstacle := await source.find_obstacle(self.cluster, faults)) is None:
+                await self._play_rounds(source, driver, injector, faults)
+                if (
+                    not (obstacle := await source.find_obstacle(self.cluster, faults))
+                    or not self._workload.is_repeatable
+                ):
+                    return
+                self._begin_next_round()
+            self.observations.skipped = {**self.observations.skipped, f"profile {self.test.profile}": obstacle}
+            # A system need not survive the other kinds of disk faults.
+            faults = [fault for fault in faults if fault.fault is not DiskFault]
         await self._run_main_phase(driver, injector, faults, self.observations.began_ns or 0)
-        limit_s = await self._recover(cluster, driver, injector, faults)
-        await self._run_closing_faults(cluster, driver, faults, limit_s)
+        limit_s = await self._recover(driver, injector, faults)
+        await self._run_closing_faults(driver, faults, limit_s)
         injector.close()
         await self._run_custom_checks()
 
-    async def _recover(
-        self, cluster: Cluster, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
-    ) -> float:
+    async def _recover(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> float:
         """Run the phases from the lasting faults to the final phase. Return the recovery limit that applied."""
         if not self._has_ended_early():
             await self._run_lasting_faults(driver, injector, faults)
         membership_problem = await self._heal(driver, injector, faults)
         limit_s = await self._choose_recovery_limit(membership_problem)
-        await self._run_final_phase(cluster, driver, limit_s)
+        await self._run_final_phase(driver, limit_s)
         self.observations.unrecovered = self.observations.unrecovered or membership_problem
         return limit_s
 
     # -- phases
 
-    async def _set_up(self) -> Cluster | None:
-        """Form a cluster from the started nodes, and begin to monitor their processes. None if `_form` says so."""
-        cluster = self.cluster
+    async def _set_up(self) -> bool:
+        """Form a cluster from the started nodes, and begin to monitor their processes. False if `_form` says so."""
         if self._policy.watches_exits and self.observations.exit_policy.fails_on_signals:
             self.observations.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
-        if not await self._form(cluster):
-            return None
-        self.observations.leadership = cluster.leadership
+        if not await self._form():
+            return False
+        self.observations.leadership = self.cluster.leadership
         self.observations.programs = programs = await find_programs(
             self.environment, self.system, self.environment.is_formed
         )
@@ -206,11 +238,13 @@ class Session:
         if self._policy.watches_machines:
             self.environment.spawn(monitors.watch_ports(self.environment))
             self.environment.spawn(monitors.watch_layers(self.environment))
-        return cluster
+        return True
 
-    async def _form(self, cluster: Cluster) -> bool:
+    async def _form(self) -> bool:
         """Return whether the run can continue. Raises `EnvironmentFailure` if no healthy cluster forms in time."""
-        if problem := await cluster.form(self.test.timeouts.startup_timeout):
+        if self._first_script and self.environment.points and await self._crash_first_start(self._first_script):
+            return self.observations.unrecovered is None
+        if problem := await self.cluster.form(self.test.timeouts.startup_timeout):
             raise EnvironmentFailure(problem)
         return True
 
@@ -264,14 +298,14 @@ class Session:
         self._mark_untriggered_as_skipped([fault for fault in faults if not fault.is_lasting], self.recorder.events())
         return None if unfinished is None else Problem(unfinished, "a change of membership did not end")
 
-    async def _run_final_phase(self, cluster: Cluster, driver: Driver, limit_s: float) -> None:
+    async def _run_final_phase(self, driver: Driver, limit_s: float) -> None:
         """Record whether the healed cluster becomes healthy and serves every key, both within one `limit_s`.
 
         Failed operations are retried, since the leader may change at any time. If both succeed, the system's own probe
         runs with a fresh `limit_s`. Nodes that another process has killed are recorded too.
         """
         observations, deadline_ns = self.observations, self._deadline_ns(limit_s)
-        observations.unrecovered = await cluster.wait_healthy(limit_s)
+        observations.unrecovered = await self.cluster.wait_healthy(limit_s)
         observations.absent = self.cluster.damaged.absent
         if (attempts := self._policy.min_final_attempts) is not None:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
@@ -286,27 +320,30 @@ class Session:
                 self.system.probe_after_recovery, connections, limit_s
             )
         if observations.unrecovered or observations.unserved:
-            await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
+            await self.cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
         # After each final phase, since systemd forgets an exit when the closing faults restart the node.
         killed = await monitors.describe_external_kills(self.cluster)
         observations.interference = observations.interference or killed
 
-    async def _run_closing_faults(
-        self, cluster: Cluster, driver: Driver, faults: Sequence[RecurringFault], limit_s: float
-    ) -> None:
+    async def _run_closing_faults(self, driver: Driver, faults: Sequence[RecurringFault], limit_s: float) -> None:
         """If the cluster has recovered, inject the closing faults and repeat the final phase."""
         if self._has_recovered and not self._has_ended_early() and (names := self._select_closing_faults(faults)):
             await driver.drive(nemesis(random_schedule.closing_generator(names)))
-            await self._run_final_phase(cluster, driver, limit_s)
+            await self._run_final_phase(driver, limit_s)
 
     async def _run_custom_checks(self) -> None:
-        """Run the adapter's checks, if it has any."""
-        if self.observations.custom_checks and self._policy.runs_custom_checks:
+        """Run the adapter's checks. One that had no verdict in an earlier round is not valid because of a later one."""
+        observations = self.observations
+        if observations.custom_checks and self._policy.runs_custom_checks:
+            earlier = observations.custom_checks if len(observations.rounds) > 1 else {}
             present = [node for node in self.environment.nodes if node not in self.cluster.damaged.absent]
             live = present if self._has_recovered else None
-            self.observations.custom_checks = await run_custom_checks(
+            rows = await run_custom_checks(
                 self.system, self.environment, self.recorder.events(), self.directory.path, live
             )
+            observations.custom_checks = {
+                name: earlier.get(name, row) if row.verdict is Verdict.VALID else row for name, row in rows.items()
+            }
 
     async def _tear_down(self) -> None:
         """Stop any custom faults that are left, fetch the logs, remove the nodes and close the undo log.
@@ -327,6 +364,111 @@ class Session:
             finally:
                 self.leftovers = None if is_clean else f"{HEAL_HINT} of the run {self.directory.path}"
                 self.undo_log.close(is_clean)
+
+    # -- rounds
+
+    async def _play_rounds(
+        self, source: RoundSource, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
+    ) -> None:
+        """Play rounds until one fails, or until the source has no more."""
+        cluster, observations, is_single = self.cluster, self.observations, self.test.crashes_first_start
+        with closing(self._create_player(source, injector, faults)) as player:
+            rounds = RoundPlayer(cluster, driver, player, self.recorder, source.random, self._should_end_early)
+            while True:
+                script = _CALM if is_single else source.choose_script(cluster, self.test.recovery_limit_s / 2)
+                timing, played = await rounds.play(self._workload.generator(self._pace), script)
+                played = self._first_start or played
+                observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, self.environment.now_ns()]
+                limit_s = await self._recover(driver, injector, faults)
+                self._add_round(source, timing, played)
+                await self._run_custom_checks()
+                has_failed = not self._has_recovered or self._has_ended_early() or await self._has_failed()
+                source.note_outcome(played, has_failed)
+                if has_failed:
+                    return
+                if is_single or not self._workload.is_repeatable or not source.needs_another_round(observations.rounds):
+                    break
+                self._begin_next_round()
+        if self._first_event:  # a later round may have destroyed the data of an earlier one
+            self._first_event = 0
+            await self._run_final_phase(driver, limit_s)
+
+    def _watch_first_start(self, source: RoundSource, control: RunObservations) -> None:
+        """Choose the steps of the first start, and have the environment hold a node for them."""
+        # Some systems answer only once `form` has run, which must not be interrupted.
+        script = source.choose_script(self.cluster, patience_s=round(2 + 2 * (control.began_ns or 0) / 1e9, 1))
+        self._first_script, step = msgspec.structs.replace(script, is_watched=True), find_first_start(script.steps)
+        assert step is not None
+        roles = assign_roles(self.test.nodes, has_leader=False)
+        watched = tuple(node for node in self.test.nodes if any(node in roles[role] for role in step.roles))
+        self.environment.first_start_watch = PointWatch(watched, step.pattern, script.skipped)
+
+    async def _crash_first_start(self, script: Script) -> bool:
+        """Play the steps, and return whether they reached their point. The cluster must form after that."""
+        source, cluster, observations, faults = (
+            self._source,
+            self.cluster,
+            self.observations,
+            await self._select_faults(),
+        )
+        assert source is not None
+        assert self._control is not None
+        observations.began_ns, observations.is_first_start = self.environment.now_ns(), True
+        observations.system_version = self._control.system_version
+        with (
+            closing(self._create_nemesis()[1]) as injector,
+            closing(self._create_player(source, injector, faults)) as player,
+        ):
+            self._first_start = played = await player.play(script, assign_roles(self.test.nodes, has_leader=False))
+        limit_s = max(self.test.recovery_limit_s, self.test.timeouts.startup_timeout)
+        if played.point is not None and (problem := await cluster.form(limit_s)):
+            observations.unrecovered = await cluster.wait_healthy(0) or Problem(problem, "it did not form")
+            observations.unserved = []
+            self._add_round(source, Round(0, 0), played)
+            source.note_outcome(played, has_failed=True)
+        return played.point is not None
+
+    def _create_player(
+        self, source: RoundSource, injector: Nemesis, faults: Sequence[RecurringFault]
+    ) -> ScenarioPlayer:
+        return ScenarioPlayer(
+            self.cluster,
+            injector,
+            {step.pattern for step in self.test.steps if isinstance(step, WaitForLog)},
+            lambda spec: source.find_fault(spec, faults),
+            lambda: watch_updates(self.recorder, self._workload.is_update),
+            source.random,
+            self._has_ended_early,
+        )
+
+    def _add_round(self, source: RoundSource, timing: Round, played: Played) -> None:
+        steps = tuple(map(str, played.steps)) if source.records_steps else ()
+        added = Round(timing.begin, self.environment.now_ns() / 1e9, timing.nodes, played.problem, steps)
+        self.observations.rounds = [*self.observations.rounds, added]
+
+    def _begin_next_round(self) -> None:
+        """Choose keys that no earlier round has used, and allow custom faults again."""
+        self.cluster.custom_faults.reopen()
+        events = self.recorder.events(self._first_event)
+        used = [key for key in self._workload.keys(events) if isinstance(key, int)]
+        self._first_key = max(used, default=self._first_key) + 1
+        self._first_event += len(events)
+
+    async def _has_failed(self) -> bool:
+        """Return whether a round has failed so far.
+
+        A long history is checked again only when it has grown enough, or the rounds would mostly wait for the checks.
+        """
+        has_failed_check = any(check.verdict is Verdict.INVALID for check in self.observations.custom_checks.values())
+        if has_failed_check or self.observations.unserved_under_lasting_faults:  # the next round would overwrite these
+            return True
+        if not is_due_for_check(length := len(self.recorder.peek()), self._checked_length, _SHORT_HISTORY_EVENTS):
+            return False
+        self._checked_length = length
+        if self.system.fatal_log_patterns or self.system.has_raft_traces:
+            await self._fetch_logs()
+        await self._collect_exits()
+        return judge(self.test, self.observations, self.recorder.events(), None).verdict is Verdict.INVALID
 
     # -- helpers of the phases
 
@@ -494,7 +636,7 @@ class Session:
         """
         is_adaptive = self._policy.adapts_faults
         is_nemesis_all = self.test.schedule is None and not all(spec.named for spec in self.test.nemesis)
-        if not (is_adaptive or is_nemesis_all) or not (events := self.recorder.peek()):
+        if self._source is not None or not (is_adaptive or is_nemesis_all) or not (events := self.recorder.peek()):
             return False
         now_ns = self.environment.now_ns()
         # The last faults cannot wait, except in the overtime of an adaptive schedule.
@@ -509,17 +651,14 @@ class Session:
         Raises `UsageError` if an explicitly named one cannot be injected.
         """
         environment, obstacles = self.environment, await self.environment.find_obstacles()
+        if any(isinstance(step, WaitForLog) for step in self.test.steps) and Capability.LOGS in obstacles:
+            raise UsageError(f"scenario: it cannot wait for a log line: {obstacles[Capability.LOGS]}")
         test = msgspec.structs.replace(self.test, nemesis=self._fault_specs)
         faults, skipped = select_run_faults(test, self.system, environment.name, environment.capabilities, obstacles)
         self.observations.skipped = {**skipped, **list_unexplored(self.test)}
-        if self.test.names_points and (reason := await self._describe_missing_points()):
+        if self.test.names_points and (reason := await self.cluster.describe_missing_points()):
             raise UsageError(f"crash points are not possible: {reason}")
         return faults
-
-    async def _describe_missing_points(self) -> str | None:
-        if self.environment.points is not None:
-            return None
-        return (await self.environment.find_obstacles()).get(Capability.DISK, "the nodes have no disk layer")
 
     async def _request_all_keys(self, driver: Driver, deadline_ns: int) -> Sequence[Key]:
         """Run the final operations on every key, retrying until the deadline. Return the keys that were not served."""
@@ -549,11 +688,6 @@ class Session:
         return self.environment.now_ns() + int(seconds * 1e9)
 
     @property
-    def _fault_specs(self) -> tuple[NemesisSpec, ...]:
-        """The requested faults."""
-        return self.test.nemesis
-
-    @property
     def _has_recovered(self) -> bool:
         """Whether all faults were healed, and the cluster then became healthy and served every key."""
         return not (self._has_unhealed_fault or self.observations.unrecovered or self.observations.unserved)
@@ -567,9 +701,9 @@ class Session:
         first_key = max(first_key, self._first_key)
         return Pace(self.test.concurrency, len(self.test.nodes), self.test.rate, first_key, self.test.writers)
 
-    def _create_nemesis(self, cluster: Cluster) -> tuple[FaultController, Nemesis]:
+    def _create_nemesis(self) -> tuple[FaultController, Nemesis]:
         targets = Random(f"{self.test.seed}/targets")
-        controller = FaultController(cluster, self.undo_log, targets, self._should_skip_faults)
+        controller = FaultController(self.cluster, self.undo_log, targets, self._should_skip_faults)
         return controller, Nemesis(self.environment, controller, self.recorder.record, list_custom_faults(self.system))
 
     def _create_driver(self, workers: Sequence[Worker], injector: Nemesis | None = None) -> Driver:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from splitbrain import simulate
 from splitbrain.harness.definition import define, format_command
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.explore.plan import list_unexplored
 from splitbrain.harness.explore.profiles import POINT_PROFILES, PROFILES
 from splitbrain.harness.options import Options
 from splitbrain.harness.replay.artefact import build_artefact
