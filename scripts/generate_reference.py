@@ -38,7 +38,7 @@ INTERNAL_MEMBERS = {
     "History": {"columns", "of_numbered_events", "of_recording", "place_of"},
     "Recorder": {"begin", "end", "only_looks", "outcome_of"},
     "Result": {"with_violation"},
-    "System": {"ask_status", "blocking", "checked_command", "described", "finish", "open_client"},
+    "System": {"ask_status", "open_client"},
 }
 """Members that have no underscore because other modules of splitbrain call them, but that users have no need for."""
 

@@ -15,6 +15,9 @@ from pathlib import Path
 import networkx as nx
 import pytest
 
+from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.systems.base import System
 from support import ROOT
 
 PACKAGES = ("raft_impl", "checkers", "harness")
@@ -81,6 +84,9 @@ HARMLESS = {
 }
 
 MAX_FUNCTION_LINES = 60
+
+LAYERS = ("nodes", "clients", "systems", "environments", "cluster", "nemesis")
+"""Folders of the harness. None imports a later one."""
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -240,11 +246,20 @@ def test_checks_know_nothing_of_how_a_test_is_run():
     assert [name for name in imports_of("checks") if name.startswith("run.")] == []
 
 
-def test_systems_need_only_the_interface_of_environments_and_that_needs_no_system():
-    interface = {f"environments.{name}" for name in ("base", "capabilities", "location")}
-    assert {name for name in imports_of("systems") if name.startswith("environments")} == interface
-    needed = set().union(*(nx.descendants(module_graph(), f"splitbrain.harness.{name}") for name in interface))
-    assert [name for name in needed if name.startswith("splitbrain.harness.systems")] == []
+@pytest.mark.parametrize("index", range(len(LAYERS) - 1), ids=LAYERS[:-1])
+def test_the_folders_below_the_nemesis_are_layers(index):
+    assert {name.partition(".")[0] for name in imports_of(LAYERS[index])}.isdisjoint(LAYERS[index + 1 :])
+
+
+def list_public_members(cls: type) -> set[str]:
+    annotated = (name for base in cls.__mro__ for name in vars(base).get("__annotations__", ()))
+    return {name for name in (*dir(cls), *annotated) if not name.startswith("_")}
+
+
+def test_the_shared_classes_grow_only_by_decision():
+    """Before you raise a count, consider a function, or a small protocol that only some classes implement."""
+    counts = {cls: len(list_public_members(cls)) for cls in (System, Environment, Fault)}
+    assert counts == {System: 73, Environment: 78, Fault: 40}
 
 
 def test_shrinking_knows_nothing_of_the_command_line():

@@ -137,7 +137,7 @@ def _describe_unproved_fault(row: FaultRow) -> str:
     if row.evidence:
         partly = f"was only partly effective: {describe_missed_processes(row.evidence)}no evidence at"
         return f"{fault} {partly} {', '.join(unproved_nodes(row.evidence))} ({request})"
-    hint = fault_type(row.fault).unproved_hint
+    hint = fault_type(row.fault).about.unproved_hint
     return f"{fault} had no effect: no evidence of {request}{hint and f'; {hint}'}"
 
 

@@ -59,11 +59,11 @@ def _describe_fault(fault: type[Fault]) -> _FaultListing:
     capabilities["sim"] |= support.CAPABILITIES
     return _FaultListing(
         fault=fault.name,
-        does=fault.about,
+        does=fault.about.does,
         choices=[f"{choice}: {' '.join(options)}" for choice, options in fault.choices.items()],
         parameters=[f"{name}={example}" for name, example in examples.items()],
         environments=[name for name, offered in capabilities.items() if fault.capability in offered],
-        needs=fault.requires,
-        proof=fault.proof,
-        may_break=fault.may_break,
+        needs=fault.about.requires,
+        proof=fault.about.proof,
+        may_break=fault.about.may_break,
     )

@@ -47,6 +47,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.store import HELPER_LOGS
+from splitbrain.harness.systems.commands import ask_adapter
 from splitbrain.harness.timeouts import describe_setting
 
 _INITIAL_DATA = f"{resources.VOLUME}/.initial"
@@ -190,7 +191,7 @@ class ComposeEnvironment(PodEnvironment):
     def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
         """Add a service with that name to the model, for a new container of the node. Return the container's name."""
         agent, image = self._agent_container(node), self._image_details[self._image(node)]
-        variables = self._system.described("variables", *self._adapter_arguments(node))
+        variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
         service = describe_service(self._templates[node], image, self._labels)
         service = describe_node(service, image, agent, self._find_launcher(node), command, variables)
         container = f"{agent}-{suffix}"

@@ -87,9 +87,6 @@ class ComposeSystem(System):
         """Return what replaces the service's `command`; an empty list to keep it."""
         return []
 
-    def checked_command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
-        return [] if self.described("command", node, nodes) == [] else super().checked_command(node, nodes)
-
 
 def load_system(name: str) -> type[ComposeSystem]:
     """Return the adapter that the section in this file describes. Raises `UsageError`."""

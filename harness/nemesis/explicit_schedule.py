@@ -18,7 +18,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
-from splitbrain.harness.nemesis.fault import AT
+from splitbrain.harness.nemesis.fault import AT, has_trigger
 from splitbrain.harness.nemesis.history import (
     OVERTIME,
     RESOLVED,
@@ -67,7 +67,7 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     @property
     def has_trigger(self) -> bool:
         """Whether the fault waits for a trace event, a log line or a crash point."""
-        return fault_type(self.fault).has_trigger(self.asked)
+        return has_trigger(fault_type(self.fault), self.asked)
 
 
 Schedule = tuple[FaultWindow, ...]

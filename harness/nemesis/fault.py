@@ -35,6 +35,18 @@ _MAX_PATTERN_LENGTH = {ON: 200, AT: 700}
 """A pattern must be able to spell out the longest point."""
 
 
+class About(msgspec.Struct, frozen=True, kw_only=True):
+    """What `splitbrain nemesis` and messages say about a type of fault, each in a few words."""
+
+    does: str
+    proof: str
+    requires: str = "nothing"
+    """What the machine or the adapter must provide."""
+    unproved_hint: str = ""
+    """A likely reason why there is no evidence at all."""
+    may_break: str = "nothing outside the node"
+
+
 class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct):
     """A subclass is a type of fault (a Jepsen nemesis package); an instance is a request for one such fault.
 
@@ -43,16 +55,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """
 
     name: ClassVar[str]
-    about: ClassVar[str]
-    """A short description, for `splitbrain nemesis`."""
-    requires: ClassVar[str] = "nothing"
-    """What the machine must provide, in a few words."""
-    proof: ClassVar[str]
-    """The evidence that proves it, in a few words."""
-    unproved_hint: ClassVar[str] = ""
-    """A likely reason why there is no evidence at all."""
-    may_break: ClassVar[str] = "nothing outside the node"
-    """What else on the machine the fault may harm."""
+    about: ClassVar[About]
     capability: ClassVar[Capability]
     """The capability that the environment must have."""
     capability_by_kind: ClassVar[Mapping[str, Capability]] = {}
@@ -118,7 +121,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     def find_problem(cls, request: Mapping[str, object]) -> str | None:
         """Validate a complete request. Return an error message, or None if it is valid."""
         triggers = [key for key in TRIGGERS if key in request]
-        if problem := next(filter(None, (cls.find_trigger_problem(request[key], key) for key in triggers)), None):
+        if problem := next(filter(None, (find_trigger_problem(cls, request[key], key) for key in triggers)), None):
             return problem
         for choice, options in cls.choices.items():
             if request.get(choice) not in [*options, *([SOURCE] if triggers and choice == cls.aim() else [])]:
@@ -136,33 +139,6 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     def aim(cls) -> str | None:
         """Return the name of the choice that selects the nodes, or None if the fault has none."""
         return next((choice for choice in ("target", "shape") if choice in cls.choices), None)
-
-    @classmethod
-    def find_target(cls, request: Mapping[str, object]) -> object:
-        """Return the target or the shape in a request, or None if it has none."""
-        return request.get(cls.aim() or "")
-
-    @classmethod
-    def find_trigger_problem(cls, pattern: object, key: str = ON) -> str | None:
-        """Return why this pattern cannot be the value of `key`, one of `TRIGGERS`, or None if it can."""
-        if cls.is_triggered:
-            return f"{cls.name} is triggered by traces, so it cannot have {key}="
-        if (
-            not isinstance(pattern, str)
-            or not 0 < len(pattern) <= _MAX_PATTERN_LENGTH[key]
-            or not pattern.isprintable()
-        ):
-            return f"{key}= takes a regular expression of 1 to {_MAX_PATTERN_LENGTH[key]} printable characters"
-        try:
-            re.compile(pattern)
-        except (re.error, OverflowError) as error:
-            return f"{key}= is not a regular expression: {error}"
-        return None
-
-    @classmethod
-    def has_trigger(cls, request: Mapping[str, object]) -> bool:
-        """Return whether the requested fault waits for a trace event, a log line or a point, instead of recurring."""
-        return cls.is_triggered or ON in request or AT in request
 
     @classmethod
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
@@ -226,3 +202,26 @@ class OutageFault(NodeFault, frozen=True, kw_only=True):
     @classmethod
     def is_tolerable(cls, request: Mapping[str, object]) -> bool:
         return request.get("target") in MINORITY_TARGETS
+
+
+def find_target(fault: type[Fault], request: Mapping[str, object]) -> object:
+    """Return the target or the shape in a request, or None if it has none."""
+    return request.get(fault.aim() or "")
+
+
+def find_trigger_problem(fault: type[Fault] | None, pattern: object, key: str = ON) -> str | None:
+    """Return why this pattern cannot be the value of `key`, one of `TRIGGERS`, in a fault or a step; None if it can."""
+    if fault is not None and fault.is_triggered:
+        return f"{fault.name} is triggered by traces, so it cannot have {key}="
+    if not isinstance(pattern, str) or not 0 < len(pattern) <= _MAX_PATTERN_LENGTH[key] or not pattern.isprintable():
+        return f"{key}= takes a regular expression of 1 to {_MAX_PATTERN_LENGTH[key]} printable characters"
+    try:
+        re.compile(pattern)
+    except (re.error, OverflowError) as error:
+        return f"{key}= is not a regular expression: {error}"
+    return None
+
+
+def has_trigger(fault: type[Fault], request: Mapping[str, object]) -> bool:
+    """Return whether the requested fault waits for a trace event, a log line or a point, instead of recurring."""
+    return fault.is_triggered or ON in request or AT in request

@@ -12,7 +12,16 @@ import msgspec
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, UNRESERVED_FAULTS, fault_type, sort_fault_names
-from splitbrain.harness.nemesis.fault import AT, NODES, ON, TRIGGERS, Fault
+from splitbrain.harness.nemesis.fault import (
+    AT,
+    NODES,
+    ON,
+    TRIGGERS,
+    Fault,
+    find_target,
+    find_trigger_problem,
+    has_trigger,
+)
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.nemesis.units import format_number
 from splitbrain.harness.systems.base import System
@@ -160,7 +169,7 @@ def _find_duplicates(specs: Sequence[NemesisSpec]) -> list[str]:
     for one, other in combinations(specs, 2):
         if one.name != other.name:
             continue
-        if any(spec.lasting or fault_type(spec.name).has_trigger(spec.given) for spec in (one, other)):
+        if any(spec.lasting or has_trigger(fault_type(spec.name), spec.given) for spec in (one, other)):
             problems[one.name] = f"duplicate fault; one that is {_LASTING} or triggered cannot alternate with another"
         elif one.given == other.given:
             problems[one.name] = "duplicate fault"
@@ -238,7 +247,7 @@ def _parse_options(fault: type[Fault], words: Sequence[str]) -> dict[str, str | 
         if key in options:
             raise ValueError(f"duplicate {key}")
         options[key] = value
-    if fault.find_target(options) == SOURCE and not options.keys() & TRIGGERS:
+    if find_target(fault, options) == SOURCE and not options.keys() & TRIGGERS:
         raise ValueError(f"{SOURCE} is the node that triggers the fault, so it needs {ON}=PATTERN or {AT}=PATTERN")
     if ON in options and AT in options:
         raise ValueError(f"a fault has one trigger; leave out {ON}= or {AT}=")
@@ -280,7 +289,7 @@ def _parse_pattern(fault: type[Fault], word: str) -> str:
     if re.fullmatch(_QUOTED_PATTERN, word):
         pattern = pattern[1:-1]
     pattern = re.sub(r"\\(.)", lambda escape: "/" if escape[1] == "/" else escape[0], pattern)
-    if problem := fault.find_trigger_problem(pattern, key):
+    if problem := find_trigger_problem(fault, pattern, key):
         raise ValueError(problem)
     return pattern
 

@@ -24,7 +24,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.fault import AT, ON, Fault
+from splitbrain.harness.nemesis.fault import AT, ON, find_target, find_trigger_problem, has_trigger
 from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nemesis.units import format_number, time_ms
@@ -211,11 +211,11 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
     if match := re.fullmatch(r"wait +(\S+)", text):
         return Wait(_DURATION.parse(match[1]) / 1000)
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +log +/(.*)/", text):
-        if problem := Fault.find_trigger_problem(match[3]):
+        if problem := find_trigger_problem(None, match[3]):
             raise ValueError(problem.replace(f"{ON}=", "the pattern", 1))
         return WaitForLog(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3])
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +reach +/(.*)/( +while +starting)?", text):
-        if problem := Fault.find_trigger_problem(match[3], AT):
+        if problem := find_trigger_problem(None, match[3], AT):
             raise ValueError(problem.replace(f"{AT}=", "the pattern", 1))
         return WaitForPoint(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3], bool(match[4]))
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +(?:(a +new +leader)|an +update)", text):
@@ -239,11 +239,11 @@ def _parse_start(item: str, roles: Roles, custom: Collection[str] | None) -> Sta
     if len(specs) != 1 or not specs[0].named:
         raise ValueError("name exactly one fault; `splitbrain nemesis` lists them with their options")
     spec, fault = specs[0], fault_type(specs[0].name)
-    if fault.has_trigger(spec.given) or ":interval=" in item:
+    if has_trigger(fault, spec.given) or ":interval=" in item:
         raise ValueError("the steps decide when a fault begins, so it cannot have an interval or a trigger")
     if roles and spec.lasting:
         raise ValueError("a lasting fault chooses its own targets; write it like kill:leader:lasting")
-    if roles and (target := fault.find_target(spec.given)) not in (None, *fault.shapes_for_nodes):
+    if roles and (target := find_target(fault, spec.given)) not in (None, *fault.shapes_for_nodes):
         raise ValueError(f"both `{target}` and `on` choose the nodes; leave out one of them")
     if (
         spec.given.get("shape") == "one-link"

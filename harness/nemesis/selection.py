@@ -15,7 +15,7 @@ from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.clock_modes import LIBFAKETIME, MONOTONIC
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS, fault_type
-from splitbrain.harness.nemesis.fault import ON, Fault
+from splitbrain.harness.nemesis.fault import ON, Fault, find_target, has_trigger
 from splitbrain.harness.nemesis.option import NemesisSpec, format_spec
 from splitbrain.harness.nemesis.targets import LEADER_OPTIONS
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
@@ -52,7 +52,7 @@ class RecurringFault(msgspec.Struct, frozen=True):
     @property
     def has_trigger(self) -> bool:
         """Whether the fault waits for a trace event or a log line, instead of following the clock."""
-        return self.fault.has_trigger(self.given)
+        return has_trigger(self.fault, self.given)
 
 
 # -- support in an environment -----------------------------------------------------------------------------------------
@@ -99,7 +99,7 @@ def select_possible_faults(
         if lacking and spec.named and (not kinds or "kind" in spec.given):
             (reason, *_) = lacking.values()
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: {reason}")
-        if not has_leader and (target := fault_type(spec.name).find_target(spec.given)) in LEADER_OPTIONS:
+        if not has_leader and (target := find_target(fault_type(spec.name), spec.given)) in LEADER_OPTIONS:
             raise UsageError(f"--nemesis {format_spec(spec)}: not possible: the system reports no {target}")
         skipped |= {_format_label(spec.name, kind): reason for kind, reason in lacking.items()}
         if kinds:

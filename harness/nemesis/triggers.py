@@ -16,7 +16,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
-from splitbrain.harness.nemesis.fault import AT, ON, TRIGGERS
+from splitbrain.harness.nemesis.fault import AT, ON, TRIGGERS, find_target
 from splitbrain.harness.nemesis.faults.events import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
 from splitbrain.harness.nemesis.history import Continued, Skipped
 from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
@@ -204,7 +204,7 @@ class TriggerScheduler:
             begin_ns, trigger, resolved = self._origin_ns + window.begin_ns, None, window.resolved
             if not await self._sleep_until(begin_ns - (_EARLY_LINE_NS if window.asked.keys() & TRIGGERS else 0)):
                 return
-            is_at_source = fault_type(window.fault).find_target(window.asked) == SOURCE
+            is_at_source = find_target(fault_type(window.fault), window.asked) == SOURCE
             if AT in window.asked:
                 if await self._start_at_point(window.fault, window.asked, None if is_at_source else resolved) is None:
                     return

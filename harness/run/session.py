@@ -18,7 +18,7 @@ from splitbrain.harness.checks.exits import ExitMonitor, ExitPolicy
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.checks.observations import Round, RunObservations
-from splitbrain.harness.clients.base import Client, is_answer
+from splitbrain.harness.clients.base import Client, finish_clients, is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.points import PointWatch
@@ -580,7 +580,9 @@ class Session:
         )
         for worker in workers:  # before teardown, since a client may contact its node when it closes
             worker.close()
-        self.observations.blocking = await self.environment.call_adapter(self.system.finish)
+        self.observations.blocking = await self.environment.call_adapter(
+            finish_clients, self.system, self.system.close_timeout_s
+        )
 
     def _select_closing_faults(self, faults: Sequence[RecurringFault]) -> list[str]:
         """Return the names of the faults to inject once more after recovery.

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from splitbrain.harness.definition import node_names
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
+from splitbrain.harness.nemesis.fault import find_target
 from splitbrain.harness.nemesis.faults.events import COMMON_EVENT
 from splitbrain.harness.nemesis.targets import LEADER, LEADER_OPTIONS
 from splitbrain.harness.shrink.variants import MS, clear_targets, is_closing, limit_ns, with_faults
@@ -121,7 +122,7 @@ def _aim_at_leader(window: FaultWindow) -> FaultWindow:
     """Return the fault with the leader as its target, unless it hits all nodes. A random target may have been that."""
     fault = fault_type(window.fault)
     aim = fault.aim() or ""
-    may_aim = LEADER in fault.choices.get(aim, ()) and fault.find_target(window.asked) != "all"
+    may_aim = LEADER in fault.choices.get(aim, ()) and find_target(fault, window.asked) != "all"
     return replace(window, asked={**window.asked, aim: LEADER}) if may_aim else window
 
 

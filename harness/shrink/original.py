@@ -14,7 +14,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
-from splitbrain.harness.nemesis.fault import AT, NODES, ON
+from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.replay.artefact import Artefact, build_replay_test, read_artefact
 from splitbrain.harness.replay.trust import with_code
@@ -147,5 +147,5 @@ def _drop_triggers(window: FaultWindow, *keys: str) -> FaultWindow:
     """Return the fault without triggers that the simulator lacks. Without one, any node replaces the source."""
     asked = {key: value for key, value in window.asked.items() if key not in (NODES, *keys)}
     fault = fault_type(window.fault)
-    has_lost_source = fault.find_target(asked) == SOURCE and ON not in asked
+    has_lost_source = find_target(fault, asked) == SOURCE and ON not in asked
     return replace(window, asked={**asked, str(fault.aim()): "one"} if has_lost_source else asked)

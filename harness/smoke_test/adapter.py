@@ -13,6 +13,7 @@ from inspect import isawaitable, iscoroutine
 from typing import NamedTuple
 
 from splitbrain.harness.clients.base import Blocking, Client, Definite, Indefinite
+from splitbrain.harness.clients.threads import find_loops
 from splitbrain.harness.clients.wrapper import UserClient, is_timeout
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.real.tasks import run_in_thread
@@ -72,7 +73,8 @@ class DiagnosedClient:
 
 
 async def find_blocking(system: System) -> Blocking:
-    return system.blocking()
+    loops = find_loops(system)
+    return Blocking(loops.blocking, loops.are_apart)
 
 
 async def query_status(system: System, connections: Connections, node: Node) -> NodeStatus | str | None:

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
+from splitbrain.harness.clients.base import finish_clients
 from splitbrain.harness.clients.wrapper import BrokenClients
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.programs.escapes import CannotSimulate
@@ -125,7 +126,7 @@ class SmokeTest(Session):
         finally:
             fixture.close()
             if not self.environment.is_simulated:  # simulated clients end with their process
-                await self.system.finish()
+                await finish_clients(self.system, self.system.close_timeout_s)
 
     def record(self, finding: Finding) -> None:
         """Store a step's result, and pass it to the `on_result` callback."""

@@ -9,12 +9,13 @@ import posixpath
 import re
 import shlex
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from splitbrain.harness.agent.measurements import NO_ROLE
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation, to_argv
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import System, format_error_location
 
 Commands = Mapping[str, list[str]]
 """The command of each role of a node. A node without roles has one command, under `NO_ROLE`."""
@@ -23,9 +24,35 @@ _ROLE_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 """Roles appear in `--nemesis`, and in the names of directories and containers."""
 
 
+def ask_adapter(system: System, method: str, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Any:  # noqa: ANN401
+    """Call the method `command`, `files` or `variables` for a node. Converts its exceptions to `UsageError`."""
+    try:
+        return getattr(system, method)(node, nodes)
+    except UsageError:
+        raise
+    except Exception as error:
+        description = f"{type(error).__name__}: {short(str(error))}{format_error_location(error, type(system))}"
+        raise UsageError(f"--system {system.name}: `{method}` raised {description}") from error
+
+
+def _read_command(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
+    """Return the result of `command`. Only the nodes of a deployment have commands of their own, and may get none."""
+    command = ask_adapter(system, "command", node, nodes)
+    if command == [] and system.list_fixed_nodes():
+        return []
+    is_list = isinstance(command, Sequence) and not isinstance(command, str)
+    if not (is_list and command):
+        actual = f"not {short(repr(command))}"
+        raise UsageError(f'--system {system.name}: `command` must return a list such as ["redis-server"], {actual}')
+    for word in command:
+        if not isinstance(word, str):
+            raise UsageError(f"--system {system.name}: `command` must return strings, so convert {short(repr(word))}")
+    return list(command)
+
+
 def read_setup_commands(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[list[str]]:
     """Return the commands that prepare the node. As in `node.run`, a string is a shell command line."""
-    commands = system.described("setup_commands", node, nodes)
+    commands = ask_adapter(system, "setup_commands", node, nodes)
     if not isinstance(commands, list | tuple) or not all(_is_argv(item) or isinstance(item, str) for item in commands):
         raise _wrong_answer(system, "setup_commands", 'a list of commands such as [["initdb", "data"]]', commands)
     return [to_argv(command) for command in commands]
@@ -33,9 +60,9 @@ def read_setup_commands(system: System, node: NodeLocation, nodes: Sequence[Node
 
 def read_start_commands(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Commands:
     """Return the result of `role_commands`, or that of `command` if the node has no roles."""
-    roles = system.described("role_commands", node, nodes)
+    roles = ask_adapter(system, "role_commands", node, nodes)
     if roles == {}:
-        return {NO_ROLE: system.checked_command(node, nodes)}
+        return {NO_ROLE: _read_command(system, node, nodes)}
     if not isinstance(roles, Mapping) or not all(map(_is_argv, roles.values())):
         raise _wrong_answer(system, "role_commands", 'a dict such as {"router": ["mongos"]}', roles)
     for role in roles:
@@ -46,7 +73,7 @@ def read_start_commands(system: System, node: NodeLocation, nodes: Sequence[Node
 
 def read_upgraded_commands(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Commands:
     """Return the commands of the node after its upgrade. Roles that `upgrade_command` leaves out keep theirs."""
-    old, new = read_start_commands(system, node, nodes), system.described("upgrade_command", node, nodes)
+    old, new = read_start_commands(system, node, nodes), ask_adapter(system, "upgrade_command", node, nodes)
     if new is None and system.upgrade_image is not None:
         return old
     if NO_ROLE in old:

@@ -25,6 +25,7 @@ from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADL
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.systems import commands
+from splitbrain.harness.systems.commands import ask_adapter
 
 
 class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
@@ -146,7 +147,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
             image=self._image(node),
             pod=self._agent_container(node),
             command=command,
-            variables=self._system.described("variables", location, locations),
+            variables=ask_adapter(self._system, "variables", location, locations),
             directory=location.directory,
             labels=resources.run_labels(self._run_name),
             replaces_entry_point=is_command,

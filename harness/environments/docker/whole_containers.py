@@ -41,6 +41,7 @@ from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, Cont
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
+from splitbrain.harness.systems.commands import ask_adapter
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -225,7 +226,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
             raise ProcessLookupError(f"{node}: its container is {'paused' if states else 'not running'}")
         self._nodes_with_commands.add(node)
         mark = f"{self._token}-{secrets.token_hex(8)}"
-        variables = {**self._system.described("variables", *self._adapter_arguments(node)), MARK_VARIABLE: mark}
+        variables = {**ask_adapter(self._system, "variables", *self._adapter_arguments(node)), MARK_VARIABLE: mark}
         start = partial(ContainerCommand, container=container, command=command, variables=variables, stdin=stdin)
         with closing(await self._engine.open(f"run a command on {node}", start)) as running:
             try:

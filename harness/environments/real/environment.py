@@ -66,6 +66,7 @@ from splitbrain.harness.nodes.runtime import Connection
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
     Commands,
+    ask_adapter,
     defines_upgrade_command,
     find_configured_paths,
     format_commands,
@@ -339,7 +340,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def _write_files(self, node: Node) -> None:
         """Write the files that the system's adapter defines for the node, through its agent."""
-        for name, text in self._system.described("files", *self._adapter_arguments(node)).items():
+        for name, text in ask_adapter(self._system, "files", *self._adapter_arguments(node)).items():
             await self._call_agent(node, "write", name=name, text=text)
 
     async def _clean_up_nodes(self) -> None:
@@ -390,7 +391,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""
-        system_variables = self._system.described("variables", *self._adapter_arguments(node))
+        system_variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
         return {**system_variables, **self._faketime_variables.get(node, {})}
 
     async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
@@ -454,7 +455,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""
-        name, variables = secrets.token_hex(8), self._system.described("variables", *self._adapter_arguments(node))
+        name, variables = secrets.token_hex(8), ask_adapter(self._system, "variables", *self._adapter_arguments(node))
         await self._call_agent(
             node, "start_command", name=name, command=command, variables=variables, stdin=stdin, timeout_s=timeout_s
         )

@@ -9,7 +9,7 @@ from random import Random
 from splitbrain.harness.agent.measurements import ClockShift
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, ClockSetting, Node
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
@@ -92,10 +92,12 @@ class ClockSkew(Injection, frozen=True):
 
 class ClockFault(NodeFault, frozen=True, kw_only=True):
     name = "clock"
-    about = "shifts or steps the node's clock, changes its rate, or strobes it"
-    requires = "x86-64, seccomp and ptrace, unless the service has its own node clock or uses libfaketime"
-    proof = "the times that the node reads from its clock, against true time, during and after the fault"
-    unproved_hint = "the program may not have read any clock meanwhile"
+    about = About(
+        does="shifts or steps the node's clock, changes its rate, or strobes it",
+        requires="x86-64, seccomp and ptrace, unless the service has its own node clock or uses libfaketime",
+        proof="the times that the node reads from its clock, against true time, during and after the fault",
+        unproved_hint="the program may not have read any clock meanwhile",
+    )
     capability = Capability.CLOCK
     capability_by_kind = {"rate": Capability.CLOCK_RATE, "strobe": Capability.CLOCK_RATE}
     choices = {"kind": {"offset": 2, "step": 2, "rate": 4, "strobe": 1}, "target": TARGET_WEIGHTS}

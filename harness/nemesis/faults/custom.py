@@ -13,7 +13,7 @@ from random import Random
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
@@ -55,8 +55,7 @@ class CustomInjection(Injection, frozen=True):
 class CustomFault(NodeFault, frozen=True, kw_only=True):
     """Killing a node during a compaction, say, is what custom faults are for. So they hold only `held_nodes`."""
 
-    about = "calls `start` and `stop` of a fault that the adapter defines"
-    proof = "what `start` returned"
+    about = About(does="calls `start` and `stop` of a fault that the adapter defines", proof="what `start` returned")
     capability = Capability.CUSTOM
     choices = {"target": TARGET_WEIGHTS}
     injection = CustomInjection

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import ClassVar, Final
 
 from splitbrain.harness.agent.data_files import ALL_FILES, DELETE, FLIP, KINDS, ROLLBACK, TRUNCATE, is_glob
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import (
@@ -27,6 +28,10 @@ from splitbrain.harness.nemesis.targets import (
 FILE: Final = "file"
 REPLACED: Final = "replaced"
 """The key in the evidence for the nodes that did not recover, and got a new member."""
+
+_describe_fault = partial(
+    About, requires="data directories that the run has created", may_break="the node's data, for the rest of the run"
+)
 
 _BAD_GLOB = f"{FILE}= takes a pattern for files below node.data, such as wal/*.log or **/*.db"
 
@@ -142,8 +147,6 @@ async def _list_nodes_without_files(cluster: Cluster, nodes: Sequence[Node], kin
 
 
 class DataFault(NodeFault, frozen=True, kw_only=True):
-    requires = "data directories that the run has created"
-    may_break = "the node's data, for the rest of the run"
     capability = Capability.DATA
     choices = {"target": {target: weight * (target in MINORITY_TARGETS) for target, weight in TARGET_WEIGHTS.items()}}
     is_in_all = False
@@ -162,8 +165,10 @@ class DataFault(NodeFault, frozen=True, kw_only=True):
 
 class WipeFault(DataFault, frozen=True, kw_only=True):
     name = "wipe"
-    about = "kills the node, and restarts it with an empty data directory, after its setup commands"
-    proof = "the number of deleted files, and no older process listens on the node's port"
+    about = _describe_fault(
+        does="kills the node, and restarts it with an empty data directory, after its setup commands",
+        proof="the number of deleted files, and no older process listens on the node's port",
+    )
     injection = Wiped
 
     def resolve(self, view: ClusterView, random: Random) -> Wiped:
@@ -172,8 +177,10 @@ class WipeFault(DataFault, frozen=True, kw_only=True):
 
 class DamageFault(DataFault, frozen=True, kw_only=True):
     name = "damage"
-    about = "kills the node, and restarts it with one file truncated, deleted or rolled back, or with a flipped bit"
-    proof = "the file and what was done to it, and no older process listens on the node's port"
+    about = _describe_fault(
+        does="kills the node, and restarts it with one file truncated, deleted or rolled back, or with a flipped bit",
+        proof="the file and what was done to it, and no older process listens on the node's port",
+    )
     choices = {"kind": {TRUNCATE: 3, FLIP: 3, DELETE: 1, ROLLBACK: 2}, **DataFault.choices}
     text_parameters = {FILE: "wal/*.log"}
     injection = Damaged

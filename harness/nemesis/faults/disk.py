@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, DiskSetting, Node
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.faults.process import Killed
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence, nonzero_counts
@@ -199,10 +199,12 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
 
 class DiskFault(NodeFault, frozen=True, kw_only=True):
     name = "disk"
-    about = "slows or fails fsync, fills the disk, corrupts reads, or kills the node and loses its unsynced writes"
-    requires = "FUSE and seccomp, unless the service has its own file layer"
-    proof = "counts of delayed, failed, refused and unsynced operations; what was lost or corrupted; no free space"
-    unproved_hint = "the program may not have written or synced anything under node.data meanwhile"
+    about = About(
+        does="slows or fails fsync, fills the disk, corrupts reads, or kills the node and loses its unsynced writes",
+        requires="FUSE and seccomp, unless the service has its own file layer",
+        proof="counts of delayed, failed, refused and unsynced operations; what was lost or corrupted; no free space",
+        unproved_hint="the program may not have written or synced anything under node.data meanwhile",
+    )
     capability = Capability.DISK
     choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
     parameters = {"delay": time_ms("200ms")}

@@ -17,7 +17,7 @@ import msgspec
 from splitbrain.harness.agent.measurements import DiskCounts
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, DiskSetting, Node, PacketFilter
-from splitbrain.harness.nemesis.fault import Fault
+from splitbrain.harness.nemesis.fault import About, Fault
 from splitbrain.harness.nemesis.faults.packets import ReplayedPackets
 from splitbrain.harness.nemesis.faults.process import Paused
 from splitbrain.harness.nemesis.history import Evidence
@@ -265,9 +265,11 @@ _INJECTION_BY_KIND: Mapping[str, type[Kill | Isolation | Pause | Replay]] = {
 
 class EventFault(Fault, frozen=True, kw_only=True):
     name = "events"
-    about = "crashes, isolates or pauses a node right after a rare event in its trace"
-    requires = "nodes that write Raft traces"
-    proof = "the process is gone or stopped; interrupted fsyncs; dropped or replayed packets"
+    about = About(
+        does="crashes, isolates or pauses a node right after a rare event in its trace",
+        requires="nodes that write Raft traces",
+        proof="the process is gone or stopped; interrupted fsyncs; dropped or replayed packets",
+    )
     capability = Capability.KILL
     capability_by_kind = {
         "power": Capability.DISK,

@@ -14,7 +14,7 @@ from random import Random
 
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
@@ -139,9 +139,11 @@ def _applied_counts(observed: ClusterObservation, members: Mapping[Node, str]) -
 
 class MembershipFault(NodeFault, frozen=True, kw_only=True):
     name = "membership"
-    about = "removes a member from the cluster and adds a replacement, or swaps two members at once"
-    requires = "an adapter with add_member and remove_member, or change_members"
-    proof = "the cluster has confirmed each change, and the new member is ready"
+    about = About(
+        does="removes a member from the cluster and adds a replacement, or swaps two members at once",
+        requires="an adapter with add_member and remove_member, or change_members",
+        proof="the cluster has confirmed each change, and the new member is ready",
+    )
     capability = Capability.MEMBERSHIP
     choices = {
         "kind": {"remove": 1, "add": 1, "replace": 2, "swap": 2},

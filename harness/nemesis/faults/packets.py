@@ -13,7 +13,7 @@ from splitbrain.harness.agent.measurements import QueueCounts
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node, PacketFilter
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence, with_unproved_nodes
 from splitbrain.harness.nemesis.injection import (
     Injection,
@@ -131,9 +131,11 @@ def _count_packets(observed: Observations, node: Node, effect: str) -> int:
 
 class PacketsFault(NodeFault, frozen=True, kw_only=True):
     name = "packets"
-    about = "delays, loses, duplicates, reorders or throttles packets from peers, or replays old ones"
-    requires = "iptables and NET_ADMIN, or a private namespace; statistic, NFQUEUE and TEE in the kernel"
-    proof = "packets that each node's filter dropped, or that its queue delayed, duplicated or reordered"
+    about = About(
+        does="delays, loses, duplicates, reorders or throttles packets from peers, or replays old ones",
+        requires="iptables and NET_ADMIN, or a private namespace; statistic, NFQUEUE and TEE in the kernel",
+        proof="packets that each node's filter dropped, or that its queue delayed, duplicated or reordered",
+    )
     capability = Capability.PACKET_QUEUE
     capability_by_kind = {
         "loss": Capability.PACKET_LOSS,

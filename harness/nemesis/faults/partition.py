@@ -10,7 +10,7 @@ from random import Random
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Grudge, Node, PacketFilter, Pair
-from splitbrain.harness.nemesis.fault import Fault, NodeFault
+from splitbrain.harness.nemesis.fault import About, Fault, NodeFault
 from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import (
@@ -101,9 +101,11 @@ _MINORITY_SHAPES = ("one", "minority-third", "leader", "leader-in-minority", "on
 
 class PartitionFault(Fault, frozen=True, kw_only=True):
     name = "partition"
-    about = "drops packets between nodes"
-    requires = "iptables and NET_ADMIN, or a private namespace"
-    proof = "packets of the system that were dropped; probes that no longer arrive"
+    about = About(
+        does="drops packets between nodes",
+        requires="iptables and NET_ADMIN, or a private namespace",
+        proof="packets of the system that were dropped; probes that no longer arrive",
+    )
     capability = Capability.PARTITION
     # Mostly isolate the leader, since that is what causes stale reads and lost writes.
     choices = {"shape": {shape: 20 if shape == LEADER else 1 for shape in SHAPES}}
@@ -198,9 +200,11 @@ class ClientPartition(Injection, frozen=True):
 
 class ClientsFault(NodeFault, frozen=True, kw_only=True):
     name = "clients"
-    about = "drops all packets to the node except those from its peers"
-    requires = "iptables and NET_ADMIN, or a private namespace"
-    proof = "dropped client packets"
+    about = About(
+        does="drops all packets to the node except those from its peers",
+        requires="iptables and NET_ADMIN, or a private namespace",
+        proof="dropped client packets",
+    )
     capability = Capability.CLIENTS
     choices = {"target": TARGET_WEIGHTS}
     injection = ClientPartition

@@ -20,7 +20,7 @@ from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation, Shutdown
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.fault import NodeFault, OutageFault
+from splitbrain.harness.nemesis.fault import About, NodeFault, OutageFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
@@ -104,8 +104,10 @@ class Killed(ProcessInjection, frozen=True):
 
 class KillFault(OutageFault, frozen=True, kw_only=True):
     name = "kill"
-    about = "kills all processes of the node (SIGKILL) and later restarts it with its existing data"
-    proof = "the process is gone, no older process listens on its port, and a new process runs afterwards"
+    about = About(
+        does="kills all processes of the node (SIGKILL) and later restarts it with its existing data",
+        proof="the process is gone, no older process listens on its port, and a new process runs afterwards",
+    )
     capability = Capability.KILL
     # Target the leader less often: a dead node reveals no bugs, and killing it cuts short other faults on it.
     choices = {"target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
@@ -157,8 +159,10 @@ class Stopped(Injection, frozen=True):
 
 class ShutdownFault(OutageFault, frozen=True, kw_only=True):
     name = "shutdown"
-    about = "stops the node gracefully (SIGTERM), kills it after the timeout, and later restarts it"
-    proof = KillFault.proof
+    about = About(
+        does="stops the node gracefully (SIGTERM), kills it after the timeout, and later restarts it",
+        proof=KillFault.about.proof,
+    )
     capability = Capability.KILL
     choices = KillFault.choices
     parameters = {"timeout": time_ms(f"{SHUTDOWN_TIMEOUT_S:g}s", minimum=100, maximum=600_000)}
@@ -201,8 +205,10 @@ class Paused(ProcessInjection, frozen=True):
 
 class PauseFault(OutageFault, frozen=True, kw_only=True):
     name = "pause"
-    about = "pauses all processes of the node (SIGSTOP) and resumes them later"
-    proof = "the kernel reports the node's process, and every process that listens on its port, as stopped"
+    about = About(
+        does="pauses all processes of the node (SIGSTOP) and resumes them later",
+        proof="the kernel reports the node's process, and every process that listens on its port, as stopped",
+    )
     capability = Capability.PAUSE
     choices = {"target": TARGET_WEIGHTS}
     text_parameters = ROLE_PARAMETER
@@ -242,8 +248,10 @@ class Restarted(ProcessInjection, frozen=True):
 
 class RestartFault(NodeFault, frozen=True, kw_only=True):
     name = "restart"
-    about = "kills the node (SIGKILL) and restarts it immediately; also restarts all nodes after the final reads"
-    proof = "there is a new process, and no older process listens on the node's port"
+    about = About(
+        does="kills the node (SIGKILL) and restarts it immediately; also restarts all nodes after the final reads",
+        proof="there is a new process, and no older process listens on the node's port",
+    )
     capability = Capability.KILL
     choices = {"target": {**TARGET_WEIGHTS, "all": 3}}
     text_parameters = ROLE_PARAMETER

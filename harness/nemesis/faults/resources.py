@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.harness.agent.measurements import CpuQuota, MemoryUse, Slowdown
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
@@ -90,9 +90,11 @@ class Throttled(Injection, frozen=True):
 
 class SlowFault(NodeFault, frozen=True, kw_only=True):
     name = "slow"
-    about = "stops the node's process most of the time, ten times a second, or limits its CPU time"
-    requires = "nothing; for a quota, a container"
-    proof = "how often the process is found stopped; how long its control group was throttled"
+    about = About(
+        does="stops the node's process most of the time, ten times a second, or limits its CPU time",
+        requires="nothing; for a quota, a container",
+        proof="how often the process is found stopped; how long its control group was throttled",
+    )
     capability = Capability.SLOW
     capability_by_kind = {"quota": Capability.CPU_QUOTA}
     choices = {"kind": {"duty": 1, "quota": 1}, "target": TARGET_WEIGHTS}
@@ -148,11 +150,13 @@ class MemoryPressure(Injection, frozen=True):
 
 class MemoryFault(NodeFault, frozen=True, kw_only=True):
     name = "memory"
-    about = "allocates memory on the node's machine and keeps it resident"
-    requires = "spare memory"
-    proof = "the resident memory of the allocating process"
+    about = About(
+        does="allocates memory on the node's machine and keeps it resident",
+        requires="spare memory",
+        proof="the resident memory of the allocating process",
+        may_break="other programs on the machine, if it cannot spare the memory",
+    )
     capability = Capability.MEMORY
-    may_break = "other programs on the machine, if it cannot spare the memory"
     choices = {"target": TARGET_WEIGHTS}
     parameters = {"size": size_megabytes("128M", maximum=16 * 1024)}
     injection = MemoryPressure

@@ -7,7 +7,7 @@ from random import Random
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
@@ -39,9 +39,9 @@ class Transferred(Injection, frozen=True):
 
 class TransferFault(NodeFault, frozen=True, kw_only=True):
     name = "transfer"
-    about = "transfers leadership to another node"
-    requires = "an adapter with transfer"
-    proof = "the leader's reply"
+    about = About(
+        does="transfers leadership to another node", requires="an adapter with transfer", proof="the leader's reply"
+    )
     capability = Capability.TRANSFER
     choices = {"target": {"one": 4, "former-leader": 1, "behind": 1}}
     injection = Transferred

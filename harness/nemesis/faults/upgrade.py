@@ -7,7 +7,7 @@ from random import Random
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Node
-from splitbrain.harness.nemesis.fault import NodeFault
+from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, NoTargetLeftError, choose_nodes
@@ -41,9 +41,11 @@ class Upgraded(Injection, frozen=True):
 
 class UpgradeFault(NodeFault, frozen=True, kw_only=True):
     name = "upgrade"
-    about = "stops one node that has the old version (SIGTERM), and starts the new version on the same data"
-    requires = "an adapter with upgrade_command or upgrade_image"
-    proof = "a new process was started with the new command or image, and no older process listens on the node's port"
+    about = About(
+        does="stops one node that has the old version (SIGTERM), and starts the new version on the same data",
+        requires="an adapter with upgrade_command or upgrade_image",
+        proof="a process was started with the new command or image, and no older process listens on the node's port",
+    )
     capability = Capability.UPGRADE
     choices = {"target": {"one": 1, "leader": 0}}
     injection = Upgraded

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
-from splitbrain.harness.nemesis.fault import AT, NODES, ON
+from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.grudges import complete_grudge, one_way
 from splitbrain.harness.nemesis.option import format_fault
@@ -74,7 +74,7 @@ class Recording(Struct, frozen=True):
     def _find_leader(self, window: FaultWindow) -> Node:
         """Return the leader when the window began. If that is unknown, guess one that the fault spared."""
         (_, targets), known = _find_targets(window, self.test.nodes), self.leaders.get(window.begin_ns)
-        if targets and known not in targets and fault_type(window.fault).find_target(window.asked) == LEADER:
+        if targets and known not in targets and find_target(fault_type(window.fault), window.asked) == LEADER:
             return targets[0]
         return known or next((node for node in self.test.nodes if node not in targets), self.test.nodes[0])
 

@@ -31,6 +31,7 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
     Commands,
+    ask_adapter,
     read_setup_commands,
     read_start_commands,
     read_upgraded_commands,
@@ -102,14 +103,14 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     async def read_setup(self, location: NodeLocation) -> NodeSetup:
         arguments = self._update_location(location)
-        files, variables = (dict(self.system.described(name, *arguments)) for name in ("files", "variables"))
+        files, variables = (dict(ask_adapter(self.system, name, *arguments)) for name in ("files", "variables"))
         return NodeSetup(files, variables, read_setup_commands(self.system, *arguments))
 
     async def read_commands(self, location: NodeLocation, is_upgraded: bool) -> tuple[Commands, Any]:
         """Return the commands of a node, and their variables."""
         read = read_upgraded_commands if is_upgraded else read_start_commands
         arguments = self._update_location(location)
-        return read(self.system, *arguments), dict(self.system.described("variables", *arguments))
+        return read(self.system, *arguments), dict(ask_adapter(self.system, "variables", *arguments))
 
     # -- clients and faults
 
