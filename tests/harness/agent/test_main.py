@@ -108,6 +108,7 @@ def test_a_disk_of_the_nodes_own_is_filled_completely_and_freed_again(tmp_path: 
         subprocess.run(["umount", str(data)], check=True, timeout=DEADLINE_S)
 
 
+@pytest.mark.local  # `observe` reads the packet filters
 def test_the_disk_of_the_machine_is_never_filled(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         assert line.ask("fill", full=False) == {"ok": None}
@@ -374,13 +375,14 @@ def test_a_hanging_iptables_is_killed(monkeypatch: pytest.MonkeyPatch, tmp_path:
         Filters("SB-test-n1").caught()
 
 
+@pytest.mark.local  # `end` removes the packet filters
 def test_the_verb_end_kills_every_process(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         line.ask("start", command=["sleep", "60"], variables={})
         line.ask("memory", megabytes=1)
         pids = [seen.pid for name in ("node", "memory") if (seen := Process(tmp_path / f"{name}.pid").state())]
         assert len(pids) == 2
-        line.ask("end")
+        assert line.ask("end") == {"ok": None}
         eventually("all have ended", lambda: not living(pids), DEADLINE_S)
 
 
