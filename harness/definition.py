@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from random import Random
+from typing import Any
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -76,7 +77,7 @@ def define(
     if errors := options.find_option_problems(values, test_options.env):
         raise UsageError("; ".join([*errors, *find_seed_problems(seed)]))
     system, nodes = SYSTEMS.find(test_options.system), _select_nodes(test_options, given)
-    offered = ask_client(system, test_options.client, say)
+    offered = ask_client(system, values, say)
     workload = select_workload(system, test_options.workload, offered)
     knows_leadership = declares(system, "has_leader") or declares(system, "status")
     is_eventual = system.promised_consistency == EVENTUAL and WORKLOADS.find(workload).can_be_eventual
@@ -113,13 +114,13 @@ def format_command(test: Test, run: str = "RUN") -> str:
     return shlex.join(["splitbrain", "run", *options.to_arguments(test.options()), "--seed", str(test.seed)])
 
 
-def ask_client(system: type[System], option: str | None, say: Callable[[str], None]) -> Collection[str] | None:
+def ask_client(system: type[System], values: Mapping[str, Any], say: Callable[[str], None]) -> Collection[str] | None:
     """Return the operations of the system's client process; None if it has none, or if they are not known."""
-    if (command := find_client_command(system, option)) is None or needs_linux():
+    if (command := find_client_command(system, values["client"])) is None or needs_linux():
         return None
     from splitbrain.harness.client_probe import ask_operations
 
-    return ask_operations(system, command, say)
+    return ask_operations(system, command, read_timeouts(system, values).startup_timeout, say)
 
 
 def select_workload(system: type[System], named: str | None, offered: Collection[str] | None) -> str:

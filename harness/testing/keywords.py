@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -57,7 +58,9 @@ def define_case(
         raise UsageError(str(error).replace(" - at `$.", " for `")) from error
     windows = None if schedule is None else _parse_schedule(schedule)
     scripted = None if operations is None else _parse_operations(operations)
-    return define(options, seed, windows, scripted, steps, given=overrides)
+    return define(
+        options, seed, windows, scripted, steps, given=overrides, say=lambda notice: print(notice, file=sys.stderr)
+    )
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:

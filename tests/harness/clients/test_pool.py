@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Definite, Indefinite, Mismatch, NodeLocation, System, Versioned
+from splitbrain.harness import client_probe
 from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.clients.pool import ClientPool
 from splitbrain.harness.definition import define, select_workload
@@ -252,6 +253,40 @@ def test_a_record_cannot_supply_the_client(env):
 def test_a_command_that_cannot_run_is_bad_input(client):
     with pytest.raises(UsageError):
         define(Options(env="local", system="etcd", client=client), 1)
+
+
+def define_with_client(tmp_path, prelude, **options):
+    """Return the test of a client that offers `set` after running the prelude, and the notices."""
+    (tmp_path / "idle.py").write_text(ADAPTER)
+    ready = json.dumps({"type": "ready", "operations": ["add", "members"]})
+    client = shlex.join([sys.executable, "-S", "-c", f"import os, signal, socket; {prelude}; print({ready!r})"])
+    notices = []
+    options = Options(env="local", system=str(tmp_path / "idle.py"), client=client, **options)
+    return define(options, 1, say=notices.append), notices
+
+
+def test_a_client_has_the_whole_startup_timeout_to_offer_its_operations(tmp_path, monkeypatch):
+    monkeypatch.setattr(client_probe, "_GRACE_S", 0.05)
+    test, notices = define_with_client(tmp_path, "import time; time.sleep(0.3)")
+    assert (test.workload, notices) == ("set", [])
+
+
+CONNECT = "node = socket.create_connection((os.environ['SPLITBRAIN_ADDRESS'], os.environ['SPLITBRAIN_PORT']))"
+
+
+def test_a_client_may_connect_before_it_offers_its_operations(tmp_path):
+    test, notices = define_with_client(tmp_path, CONNECT)
+    assert (test.workload, notices) == ("set", [])
+
+
+@pytest.mark.timeout(30)
+@pytest.mark.parametrize(
+    ("prelude", "timeout_s"), [("signal.pause()", 0.2), ("os._exit(1)", 600), (f"{CONNECT}; node.recv(1)", 600)]
+)
+def test_the_workload_is_not_guessed_without_a_warning(tmp_path, monkeypatch, prelude, timeout_s):
+    monkeypatch.setattr(client_probe, "_GRACE_S", 0.2)
+    test, notices = define_with_client(tmp_path, prelude, startup_timeout=timeout_s)
+    assert (test.workload, len(notices)) == ("register", 1)
 
 
 # -- whole runs
