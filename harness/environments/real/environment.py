@@ -63,6 +63,7 @@ from splitbrain.harness.nodes.location import (
     next_member_name,
 )
 from splitbrain.harness.nodes.runtime import Connection
+from splitbrain.harness.seeds import create_random
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
     Commands,
@@ -153,7 +154,9 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             self.capabilities = self.capabilities - {Capability.CLOCK_RATE}
         self._faketime_variables: dict[Node, dict[str, str]] = {}
         self._shifted_by_faketime: set[Node] = set()
-        self._layers = NodeLayers(self, self._call_agent, layers, clock, system.logs)
+        # Each node has its own stream, because faults reach several nodes concurrently, in any order.
+        disk_random = {node: create_random(system, f"disk/{node}") for node in self.nodes}
+        self._layers = NodeLayers(self, self._call_agent, layers, clock, system.logs, disk_random)
         if (reason := self.why_no_layers(system.service)) is not None:
             for layer in layers:
                 self._layers.rule_out(layer, reason)
@@ -504,7 +507,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         filters = {}
         for node, shaping in traffic.items():
             sources = [location.address for peer, location in self._locations.items() if peer != node]
-            request = {"sources": sources, "traffic": dataclasses.asdict(shaping), "seed": 0}
+            seed = create_random(self._system, f"packets/{node}").getrandbits(32)  # a new one would restart the filter
+            request = {"sources": sources, "traffic": dataclasses.asdict(shaping), "seed": seed}
             filters[node] = FilterRequest("shape", request, timed=False)
         await self._set_filters(PacketFilter.SHAPE, filters)
 

@@ -10,6 +10,7 @@ import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
+from random import Random
 from typing import Protocol
 
 import msgspec
@@ -45,6 +46,7 @@ class NodeLayers:
         wanted: Collection[str],
         clock: str,
         logs: Sequence[str],
+        disk_random: Mapping[Node, Random],
     ) -> None:
         """`logs` are the adapter's. Faults spare those below `node.data`, since they are evidence about the node."""
         self.wanted = frozenset(wanted)
@@ -52,6 +54,7 @@ class NodeLayers:
         """Why each of the layers that cannot work here has been ruled out."""
         self._environment = environment
         self._call_agent = call_agent
+        self._disk_random = disk_random
         self.spared = list_data_paths(logs)
         self._clock = MONOTONIC if clock == MONOTONIC else "wall"
         self._has_tried = False
@@ -202,7 +205,7 @@ class NodeLayers:
 
     async def _kill_and_damage(self, node: Node, verb: str, **arguments: object) -> None:
         await self._environment.kill(node)
-        arguments |= {"seed": secrets.randbits(32), "spared": self.spared}
+        arguments |= {"seed": self._disk_random[node].getrandbits(32), "spared": self.spared}
         await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
 
     async def _close_error_output(self, node: Node, setting: DiskSetting) -> None:

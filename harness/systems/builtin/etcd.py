@@ -5,7 +5,6 @@ Clients speak etcd's JSON gateway (https://etcd.io/docs/v3.4/dev-guide/api_grpc_
 
 from __future__ import annotations
 
-import random
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
@@ -15,8 +14,10 @@ from msgspec import Struct, field, json
 
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Mismatch, Versioned
+from splitbrain.harness.environments.base import Connections
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.runtime import Connections
+from splitbrain.harness.seeds import create_random
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import decode_stored
@@ -114,13 +115,21 @@ class Etcd(InstalledSystem):
         leader = names.get(status.leader)
         return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index, members=(*names.values(),))
 
+    def _find_member(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> tuple[NodeLocation, _Member | None]:
+        """Return another node that is up to date, and the member that it knows on `node`."""
+        random = vars(self).setdefault("_peer_random", create_random(self, "peers"))
+        peer = random.choice([other for other in nodes if other != node])
+        _post(peer, "kv/range", _Range, key=b"members")  # a linearizable read, because the list of members is local
+        members = _post(peer, "cluster/member/list", _Members).members
+        return peer, next((member for member in members if _format_peer_url(node) in member.peer_urls), None)
+
     def add_member(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> None:
-        peer, member = _find_member(node, nodes)
+        peer, member = self._find_member(node, nodes)
         if member is None:
             _post(peer, "cluster/member/add", object, peerURLs=[_format_peer_url(node)])
 
     def remove_member(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> None:
-        peer, member = _find_member(node, nodes)
+        peer, member = self._find_member(node, nodes)
         if member is not None:
             _post(peer, "cluster/member/remove", object, ID=member.id)
 
@@ -153,14 +162,6 @@ def _format_peer_url(node: NodeLocation) -> str:
 def _post(node: NodeLocation, method: str, answer: type[T], **request: object) -> T:
     with closing(EtcdClient(node, timeout_s=_ADMIN_TIMEOUT_S)) as client:
         return client.post(method, answer, **request)
-
-
-def _find_member(node: NodeLocation, nodes: Sequence[NodeLocation]) -> tuple[NodeLocation, _Member | None]:
-    """Return another node that is up to date, and the member that it knows on `node`."""
-    peer = random.choice([other for other in nodes if other != node])
-    _post(peer, "kv/range", _Range, key=b"members")  # a linearizable read, because the list of members is a local one
-    members = _post(peer, "cluster/member/list", _Members).members
-    return peer, next((member for member in members if _format_peer_url(node) in member.peer_urls), None)
 
 
 class EtcdClient:
