@@ -62,7 +62,7 @@ class Redis(InstalledSystem):
     packages: ClassVar[Sequence[str]] = ("redis-server",)
     has_leader = True
     has_failover = False
-    election = b"MASTER MODE enabled"
+    election = b" MODE enabled ("  # after MASTER in Redis, and after PRIMARY in Valkey
     definite = (RedisError, ConnectionRefusedError)
 
     @classmethod
@@ -111,7 +111,9 @@ class Redis(InstalledSystem):
     def query_version(self, node: NodeLocation) -> str:
         with closing(RedisConnection(node.address, node.port, choose_socket_timeout_s(self))) as connection:
             lines = connection.execute("INFO", "server").decode().splitlines()
-        return str(dict(line.partition(":")[::2] for line in lines)["redis_version"])
+        info: dict[str, str] = dict(line.partition(":")[::2] for line in lines)
+        # Valkey always claims to be Redis 7.2.4, and its own version numbers overlap with those of Redis.
+        return f"Valkey {info['valkey_version']}" if "valkey_version" in info else info["redis_version"]
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> RedisClient:
         return RedisClient(node, reads_here=self.tuning["reads"] == "replica", timeout_s=choose_socket_timeout_s(self))

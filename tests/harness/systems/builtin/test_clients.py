@@ -12,7 +12,7 @@ import pytest
 
 from splitbrain import Definite, Mismatch, NodeLocation
 from splitbrain.harness.systems.builtin.nats import Nats, NatsClient
-from splitbrain.harness.systems.builtin.redis import RedisClient, RedisConnection
+from splitbrain.harness.systems.builtin.redis import Redis, RedisClient, RedisConnection
 from support.waiting import eventually
 
 
@@ -125,3 +125,30 @@ def test_nats_returns_a_corrupt_value_and_no_cas_replaces_it(nats_node, reads):
         operations = [("cas", 1, None, 2), ("cas", 1, 1, 2), ("cas", 1, text, 2), ("read", 1)]
         results = [call_nats(nats_node, *operation, direct=reads == "direct") for operation in operations]
         assert results == [*[Mismatch(text)] * 3, text]
+
+
+@pytest.mark.parametrize("program", ["redis-server", "valkey-server"])
+def test_the_version_and_the_promotions_are_those_of_the_real_server(program, tmp_path):
+    (directory := tmp_path / "n1").mkdir()
+    options = ["--bind", "127.0.0.1", "--replicaof", "127.0.0.1", "0"]
+    with (
+        serving(directory, program, options, "Ready to accept") as node,
+        closing(RedisConnection(node.address, node.port)) as connection,
+    ):
+        version = Redis().query_version(node)
+        connection.execute("REPLICAOF", "NO", "ONE")
+    banner = subprocess.check_output([program, "--version"], text=True)
+    assert f"v={version.split()[-1]} " in banner
+    assert ("Valkey" in version) == ("Valkey" in banner)
+    (directory / "log").rename(directory / "node.log")
+    assert Redis().leader_changes(tmp_path) == 1
+
+
+def test_valkey_is_not_taken_for_the_redis_that_it_claims_to_be(monkeypatch, tmp_path):
+    info = b"# Server\r\nredis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.1.0\r\n"
+    monkeypatch.setattr(RedisConnection, "execute", lambda *_: info)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        assert Redis().query_version(NodeLocation("n1", *listener.getsockname(), "")) == "Valkey 9.1.0"
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1/node.log").write_text("7:M 31 Dec 2026 00:30:00.000 * PRIMARY MODE enabled (user request from '')")
+    assert Redis().leader_changes(tmp_path) == 1
