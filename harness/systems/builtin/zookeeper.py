@@ -21,6 +21,7 @@ from splitbrain.harness.clients.base import COUNTED, Definite, Mismatch, Version
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
@@ -43,7 +44,7 @@ _FREQUENT_SNAPSHOTS = ("-Dzookeeper.snapCount=50", "-Dzookeeper.preAllocSize=16"
 """Each snapshot begins a new log file, which by default takes 64 MB instead of 16 kB."""
 
 
-class ZooKeeper(InstalledSystem):
+class ZooKeeper(InstalledSystem, HasCaveats):
     """The system `zookeeper`. A local read is answered by the server itself, which may be behind."""
 
     about = "the coordination service of Kafka, HBase and others"
@@ -60,6 +61,13 @@ class ZooKeeper(InstalledSystem):
     libraries: ClassVar[Sequence[str]] = ("kazoo",)
     has_leader = True
     election = b"LEADING - LEADER ELECTION TOOK"
+
+    @classmethod
+    def find_caveat(cls, tuning: Mapping[str, str | int], fault: str, request: Mapping[str, object]) -> str | None:
+        """Warn of a fault after which a deposed leader may still answer a `sync`, which involves no quorum."""
+        if tuning.get("reads") == "local" or fault not in ("partition", "packets", "pause", "slow", "clock", "events"):
+            return None
+        return "ZooKeeper does not promise that sync and a read are linearizable: a stale read alone is not a bug."
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         servers = [

@@ -31,3 +31,16 @@ def test_followers_lag_only_if_they_lack_a_transaction(monkeypatch, leader, foll
     statuses = {node.name: system.status(node, NODES) for node in NODES}
     assert {(status.leader, status.term) for status in statuses.values()} == {("n2", 0x2E)}
     assert (_find_lagging_nodes(statuses, {}) is None) == is_healthy
+
+
+@pytest.mark.parametrize(
+    ("tuning", "fault", "has_caveat"),
+    [
+        ({}, "partition", True),
+        ({"reads": "sync"}, "pause", True),
+        ({}, "kill", False),
+        ({"reads": "local"}, "pause", False),
+    ],
+)
+def test_a_synced_read_has_a_caveat_if_a_deposed_leader_may_answer(tuning, fault, has_caveat):
+    assert (zookeeper.ZooKeeper.find_caveat(tuning, fault, {}) is not None) == has_caveat
