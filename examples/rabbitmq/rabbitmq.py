@@ -24,6 +24,9 @@ cluster_formation.peer_discovery_backend = classic_config
 # Idle schedulers must not spin, and must not be bound to cores, since the nodes may share a machine.
 ERLANG_OPTIONS = "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none -setcookie splitbrain"
 
+# RabbitMQ 4 drops a message after 20 deliveries by default. -1 lifts that limit there, but means 0 in RabbitMQ 3.
+QUEUE_ARGUMENTS = {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000_000}
+
 
 class RabbitMQ(System):
     about = "a RabbitMQ cluster with quorum queues"
@@ -106,7 +109,7 @@ class Client:
     def queue(self, key):
         name = f"queue-{key}"
         if name not in self.declared:
-            self.channel.queue_declare(name, durable=True, arguments={"x-queue-type": "quorum"})
+            self.channel.queue_declare(name, durable=True, arguments=QUEUE_ARGUMENTS)
             self.declared.add(name)
         return name
 
