@@ -65,7 +65,10 @@ class MongoDB(System):
         if not (hello["isWritablePrimary"] or hello["secondary"]):
             return None  # it is starting, or rolling back
         leader = next((peer.name for peer in nodes if host(peer) == hello.get("primary")), None)
-        return NodeStatus(leads=hello["isWritablePrimary"], leader=leader, term=hello["lastWrite"]["opTime"]["t"])
+        hosts = hello.get("hosts", []) + hello.get("passives", [])  # a passive member cannot be elected
+        members = tuple(peer.name for peer in nodes if host(peer) in hosts)
+        term = hello["lastWrite"]["opTime"]["t"]
+        return NodeStatus(leads=hello["isWritablePrimary"], leader=leader, term=term, members=members)
 
     def client(self, node, nodes):
         # The driver times out first, so that the history has its error message.

@@ -69,3 +69,25 @@ def test_rabbitmq(tmp_path):
     options = "--nemesis partition,kill --interval 10 --time-limit 40 --concurrency 30 --seed 1"
     results = run_test(tmp_path, adapter, options)
     assert results["verdict"] == "valid", results["reason"]
+
+
+@pytest.mark.skipif(not shutil.which(os.environ.get("MONGOD", "mongod")), reason="mongod is not installed")
+def test_mongodb_reports_the_members_that_confirm_a_change(tmp_path):
+    example = ROOT / "examples" / "mongodb" / "mongodb.py"
+    (tmp_path / "watched.py").write_text(f"""
+import runpy
+
+class Watched(runpy.run_path({str(example)!r})["MongoDB"]):
+    def status(self, node, nodes):
+        if (status := super().status(node, nodes)) and status.leads:
+            with open({str(tmp_path / "members")!r}, "a") as file:
+                print(*status.members, file=file)
+        return status
+""")
+    results = run_test(
+        tmp_path, "watched.py", "--nemesis membership:add --interval 5 --time-limit 20 --rate 20 --seed 1"
+    )
+    assert results["verdict"] == "valid", results["reason"]
+    reported = set((tmp_path / "members").read_text().splitlines())
+    [removed] = results["faults"][0]["nodes"]
+    assert reported >= {"n1 n2 n3", " ".join(node for node in ("n1", "n2", "n3") if node != removed)}
