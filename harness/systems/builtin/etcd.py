@@ -14,7 +14,6 @@ from msgspec import Struct, field, json
 
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Mismatch, Versioned
-from splitbrain.harness.environments.base import Connections
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.seeds import create_random
