@@ -8,9 +8,11 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exits import Exit, ExitPolicy
+from splitbrain.harness.checks.exits import ExitPolicy, excuse_exit
 from splitbrain.harness.checks.liveness import crash_violation, format_exception_suffix
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.ledger import EXITS, Excuse
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import format_crash_rule, format_panic_rule
 
@@ -57,31 +59,33 @@ def check_exits(
     exits: Sequence[Exit],
     policy: ExitPolicy,
     fatal_patterns: Sequence[str] = (),
-    doubtful: Sequence[Exit] = (),
-    has_excuses: bool = False,
+    excuses: Sequence[Excuse] = (),
 ) -> Check:
     """Check that no node crashed, given the exits that no fault explains. The detail quotes their logs.
 
-    If every exit is a failure, one with an outside cause makes the verdict unknown. So do the `doubtful` crashes, which
-    an earlier corruption of the disk may explain.
+    If every exit is a failure, one with an outside cause makes the verdict unknown. So does a crash with an
+    uncertain excuse.
     """
     patterns = (*fatal_patterns, *_CAUSE_PATTERNS)
     detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), patterns)
+    failures = [node_exit for node_exit in exits if policy.is_failure(node_exit)]
+    doubts = [(crash, excuse) for crash in failures if (excuse := excuse_exit(crash, excuses, is_certain=False))]
     crashes = [
         _build_crash_failure(node_exit, patterns)
         if policy.is_fatal(node_exit)
         else Failure(str(node_exit), "", crash_violation(node_exit))
-        for node_exit in exits
-        if policy.is_failure(node_exit) and node_exit not in doubtful
+        for node_exit in failures
+        if all(node_exit is not crash for crash, _ in doubts)
     ]
     if crashes:
         return msgspec.structs.replace(failed_check(crashes), detail=detail)
-    if doubtful:
-        return Check(Verdict.UNKNOWN, f"{_describe_exit(doubtful[0])}, but its data may still be corrupted", detail)
+    for crash, excuse in doubts:
+        return Check(Verdict.UNKNOWN, f"{_describe_exit(crash)}, but {excuse.reason}", detail)
     if external := policy.find_external(exits):
         return Check(Verdict.UNKNOWN, str(external[0]), detail)
     if not exits:
-        return Check(Verdict.VALID, "no node crashed" + (", except where a fault explains it" if has_excuses else ""))
+        is_excused = any(EXITS in excuse.used_by for excuse in excuses)
+        return Check(Verdict.VALID, "no node crashed" + (", except where a fault explains it" if is_excused else ""))
     more = f" (and {len(exits) - 1} more)" if len(exits) > 1 else ""
     why = "the adapter expects that" if policy.is_expected(exits[0]) else "that matters only if recovery fails"
     return Check(Verdict.VALID, f"{_describe_exit(exits[0])}{more}; {why}", detail)

@@ -21,14 +21,16 @@ from splitbrain.harness.checks.coverage import (
 )
 from splitbrain.harness.checks.crashes import ExitRow, check_exits, exit_rows
 from splitbrain.harness.checks.exercised import PointRow
-from splitbrain.harness.checks.exits import Exit, find_unexplained_exits, follows_corruption
+from splitbrain.harness.checks.exits import find_unexplained_exits
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.points import describe_missed_point, list_point_rows, name_point
-from splitbrain.harness.checks.recovery import check_recovery, excuse_corruption
+from splitbrain.harness.checks.recovery import check_recovery
+from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.definition import format_command
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis.fault import ON
@@ -95,6 +97,8 @@ class Results(msgspec.Struct, frozen=True):
     expects_failover: bool = False
     warnings: Mapping[str, str] = {}
     images: Mapping[str, str] | UnsetType = UNSET
+    downtime: Sequence[Downtime] = ()
+    excuses: Sequence[Excuse] = ()
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -116,7 +120,7 @@ def judge(
     """
     faults = _list_faults(events, observations)
     on_violation = on_violation if observations.layer_failure is None else lambda: None
-    exits = find_unexplained_exits(observations.exits or (), recorded_faults(events))
+    exits = find_unexplained_exits(observations.exits or (), observations.excuses)
     cluster_checks = _check_cluster(test, observations, events, exits)
     if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
         on_violation()
@@ -126,7 +130,7 @@ def judge(
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": _check_requested_faults(test, observations, faults, events),
-        "stats": _check_bypass(test, events) or check_stats(test, events, observations.blocking),
+        "stats": _check_bypass(test, observations, faults, events) or check_stats(test, events, observations.blocking),
     }
     checks = name_point(_amend_checks(checks, test, observations, events, exits), faults, observations.rounds)
     verdict = merge(check.verdict for check in checks.values())
@@ -143,6 +147,8 @@ def judge(
         tested=test.tested,
         faults=faults,
         exits=exit_rows(exits, observations.exit_policy),
+        downtime=observations.downtime,
+        excuses=observations.excuses,
         skipped=observations.skipped,
         layers=_list_layers(test),
         leader_changes=leader_changes,
@@ -279,11 +285,13 @@ def _check_requested_faults(
     return check
 
 
-def _check_bypass(test: Test, events: Sequence[Event]) -> Check | None:
-    """Return an unknown row if the clients did not need the nodes."""
-    if SYSTEMS.find(test.system).buffers_updates:
+def _check_bypass(
+    test: Test, observations: RunObservations, faults: Sequence[FaultRow], events: Sequence[Event]
+) -> Check | None:
+    """Return an unknown row if the clients did not need the nodes. A fault without evidence may have missed them."""
+    if SYSTEMS.find(test.system).buffers_updates or not all(row.proved for row in faults):
         return None
-    reason = describe_bypass(test.nodes, events, test.new_workload().is_update)
+    reason = describe_bypass(test.nodes, observations.downtime, events, test.new_workload().is_update)
     return None if reason is None else Check(Verdict.UNKNOWN, reason)
 
 
@@ -294,14 +302,12 @@ def _check_cluster(
     policy, patterns = observations.exit_policy, observations.fatal_log_patterns
     if observations.interference is None and (external_exits := policy.find_external(exits)):
         observations = msgspec.structs.replace(observations, interference=str(external_exits[0]))
-    checks = {"recovery": excuse_corruption(check_recovery(test, observations, events), events)}
+    checks = {"recovery": check_recovery(test, observations, events)}
     # In an aborted run, seeing no exit does not show that there was none.
     if observations.exits is not None and (exits or observations.failure is None):
-        faults = recorded_faults(events)
-        doubtful = [ending for ending in exits if policy.is_failure(ending) and follows_corruption(ending, faults)]
-        checks["exits"] = check_exits(exits, policy, patterns, doubtful, bool(observations.excused_output))
+        checks["exits"] = check_exits(exits, policy, patterns, observations.excuses)
     if patterns:
-        checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.excused_output)
+        checks["log-patterns"] = check_log_patterns(patterns, observations.logs, observations.excuses)
     return {**checks, **observations.custom_checks}
 
 

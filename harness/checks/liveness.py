@@ -21,10 +21,10 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.harness.agent.measurements import ProcessExit
-from splitbrain.harness.checks.exits import Exit
 from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.clients.cas_objects import CONTENDED
+from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.signature import without_details
 from splitbrain.harness.systems.base import Problem

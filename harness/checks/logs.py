@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
-from splitbrain.harness.environments.base import OutputRange
+from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
 from splitbrain.harness.environments.sim.programs.output import decode_line, read_printed_lines
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import PRINTED_LINES
@@ -24,8 +24,6 @@ _MAX_LINE_BYTES = 1 << 20
 """A longer line is searched in pieces."""
 _MAX_QUOTED_LINES = 10
 _MAX_QUOTED_LENGTH = 300
-
-CHECK = "log-patterns"
 
 
 class FetchedLogs(msgspec.Struct, frozen=True):
@@ -52,13 +50,10 @@ class _Match(NamedTuple):
     offset: int | None
 
 
-def check_log_patterns(
-    patterns: Sequence[str], logs: FetchedLogs | None, excused: Mapping[str, Sequence[OutputRange]] | None = None
-) -> Check:
+def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None, excuses: Sequence[Excuse] = ()) -> Check:
     """Return one failure for each pattern that matches a line. Otherwise, a missing log makes the verdict unknown.
 
-    `excused` has the ranges of each node's output that faults explain. A match that they only may explain, for
-    example because its position in the output is unknown, also makes the verdict unknown.
+    So does a match that an excuse only may explain, for example because its position in the output is unknown.
     """
     if logs is None or not logs.sizes:
         return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")
@@ -66,13 +61,14 @@ def check_log_patterns(
     doubtful: str | None = None
     missing = [name for name, size in logs.sizes.items() if size is None]
     for name, size in logs.sizes.items():
-        ranges = (excused or {}).get(name.partition("/")[0], ())
+        own = [excuse for excuse in excuses if excuse.node == name.partition("/")[0]]
         try:
             for pattern, quote, offset in _find_matches(logs.run, name, size, patterns) if size else ():
-                covering = [part for part in ranges if offset is None or part.begin <= offset < part.end]
-                if covering and (offset is None or not any(part.is_certain for part in covering)):
+                covering = [excuse for excuse in own if offset is None or _was_printed_during(excuse, offset)]
+                excuse = use_excuse(sorted(covering, key=lambda excuse: not excuse.is_certain), LOGS)
+                if excuse is not None and (offset is None or not excuse.is_certain):
                     doubtful = doubtful or quote
-                elif not covering:
+                elif excuse is None:
                     quoted = quotes.setdefault(pattern, [])
                     quoted += [quote][: _MAX_QUOTED_LINES - len(quoted)]
         except OSError:
@@ -84,8 +80,13 @@ def check_log_patterns(
         return Check(Verdict.UNKNOWN, f"not every log was searched: {', '.join(missing)} could not be fetched")
     if doubtful is not None:
         return Check(Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a fault may explain it: {doubtful}")
-    exception = ", except where a fault explains it" if excused else ""
+    exception = ", except where a fault explains it" if any(LOGS in excuse.used_by for excuse in excuses) else ""
     return Check(Verdict.VALID, f"no line of {len(logs.sizes)} logs matches a fatal pattern{exception}")
+
+
+def _was_printed_during(excuse: Excuse, offset: int) -> bool:
+    begin, end = excuse.output
+    return begin <= offset and (end is None or offset < end)
 
 
 def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> Iterator[_Match]:
@@ -133,7 +134,7 @@ class CitedLine(NamedTuple):
 
 def find_cited_line(run: Path, results: SavedResults) -> CitedLine | None:
     """Return the line that the check's failure cites as `n1/node.log:12`, if it failed and the run has that log."""
-    if (check := results.checks.get(CHECK)) is None or check.verdict is not Verdict.INVALID:
+    if (check := results.checks.get(LOGS)) is None or check.verdict is not Verdict.INVALID:
         return None
     if (match := re.search(r"`: ([^/\s]+)/([^/:\0]{1,200}):([1-9][0-9]{0,9}): ", check.reason)) is None:
         return None

@@ -8,12 +8,14 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.exits import Exit, ExitPolicy
+from splitbrain.harness.checks.exits import ExitPolicy
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.clients.base import Blocking
+from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.leadership import Leadership
-from splitbrain.harness.environments.base import Node, OutputRange
+from splitbrain.harness.cluster.ledger import Downtime, Excuse
+from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.systems.program import Program
@@ -40,10 +42,10 @@ class RunObservations(msgspec.Struct):
     - `unrecovered`: why the healed cluster was not healthy.
     - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
-    - `lacked_members_under_lasting_faults`: whether a membership change was still unfinished by then.
+    - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `interference`: what another process did to the nodes.
-    - `recovery_obstacle`: a side effect of the faults that may explain a failure to recover.
+    - `downtime`, `excuses`: the ledger of the faults (`cluster.ledger`).
     - `leadership`: the changes of leader; None if the cluster did not form.
     - `blocking`: the client methods that blocked their event loop.
     - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
@@ -51,8 +53,8 @@ class RunObservations(msgspec.Struct):
     - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
-    - `excused_output`: what each node printed during disk errors, or while it was excused (`cluster.excuses`).
     - `absent`: the damaged nodes that did not work in the healed cluster.
+    - `silent`: the nodes that answered no client in the end, and of which only an open port says that they work.
     - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
     - `stray_data`: where a node keeps data that the power failures did not reach.
     - `custom_checks`: the row of each of the adapter's checks.
@@ -68,10 +70,12 @@ class RunObservations(msgspec.Struct):
     unrecovered: str | None = None
     unserved: Sequence[Key] | None = None
     unserved_under_lasting_faults: Sequence[Key] = ()
-    lacked_members_under_lasting_faults: bool = False
+    lasting_end_ns: int = 0
+    final_end_ns: int = 0
     skipped: Mapping[str, str] = {}
     interference: str | None = None
-    recovery_obstacle: str | None = None
+    downtime: Sequence[Downtime] = ()
+    excuses: Sequence[Excuse] = ()
     leadership: Leadership | None = None
     blocking: Blocking = Blocking()
     digest: str | None = None
@@ -83,8 +87,8 @@ class RunObservations(msgspec.Struct):
     exit_policy: ExitPolicy = ExitPolicy()
     fatal_log_patterns: Sequence[str] = ()
     logs: FetchedLogs | None = None
-    excused_output: Mapping[str, Sequence[OutputRange]] = {}
     absent: Collection[Node] = ()
+    silent: Sequence[Node] = ()
     layer_failure: str | None = None
     stray_data: str | None = None
     custom_checks: Mapping[str, Check] = {}

@@ -5,7 +5,7 @@ A check that could not be completed is `unknown`, never valid.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
@@ -21,7 +21,7 @@ from splitbrain.harness.checks.liveness import (
 )
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, Failure, LivenessViolation, failed_check
-from splitbrain.harness.nemesis.faults.disk import list_unrepaired_nodes
+from splitbrain.harness.cluster.ledger import RECOVERY, use_excuse
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.test import Test
 from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS
@@ -35,13 +35,6 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
     active. It is unknown if the cluster cannot be blamed, for example because the run was aborted or a fault was not
     healed.
     """
-    check = _check_liveness(test, observations, events)
-    if check.verdict is Verdict.INVALID and observations.recovery_obstacle is not None:
-        return Check(Verdict.UNKNOWN, f"recovery was not tested: {observations.recovery_obstacle}", check.reason)
-    return check
-
-
-def _check_liveness(test: Test, observations: RunObservations, events: Sequence[Event]) -> Check:
     if observations.failure is not None:
         return Check(Verdict.UNKNOWN, f"the run was aborted: {observations.failure}")
     for fault in recorded_faults(events):
@@ -56,45 +49,42 @@ def _check_liveness(test: Test, observations: RunObservations, events: Sequence[
     if observations.unserved and not observations.unrecovered and (failed := find_never_answered(events)):
         last_error = describe_last_error(failed.error, test.operation_timeout_s)
         return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; {last_error}")
-    limit_s = test.recovery_limit_s
-    if observations.unserved_under_lasting_faults and 2 * test.concurrency < len(test.nodes):
-        cause = "all clients may belong to nodes that the lasting fault has cut off"
-        return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use --concurrency 1n or more")
-    if observations.unserved_under_lasting_faults and observations.lacked_members_under_lasting_faults:
-        cause = "the lasting fault began during a membership change, and may have affected a majority of the members"
-        return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}; use more nodes")
-    if observations.unserved_under_lasting_faults:
+    excused = None
+    for time_ns, check in _list_failures(test, observations, events):
+        doubts = (
+            excuse for excuse in observations.excuses if not excuse.is_certain and excuse.overlaps(time_ns, time_ns)
+        )
+        if (excuse := use_excuse(doubts, RECOVERY)) is None:
+            return check
+        excused = excused or Check(Verdict.UNKNOWN, f"recovery was not tested: {excuse.reason}", check.reason)
+    if excused or observations.unserved is None:
+        return excused or Check(Verdict.UNKNOWN, "the run ended before its final phase")
+    without = ""
+    for node in observations.absent:
+        own = (excuse for excuse in reversed(observations.excuses) if excuse.node == node and excuse.is_certain)
+        without += f", without {node} ({excuse.reason})" if (excuse := use_excuse(own, RECOVERY)) else ""
+    return Check(Verdict.VALID, f"the healed cluster served every {WORKLOADS.find(test.workload).unit}{without}")
+
+
+def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> Iterator[tuple[int, Check]]:
+    """Yield each failure to serve with its time: under lasting faults, in the final phase, and in a stall."""
+    limit_s, last_event = test.recovery_limit_s, "fault was healed" if test.nemesis else "operation"
+    if keys := observations.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
-        return _build_liveness_check(
-            lasting_fault_violation(observations.unserved_under_lasting_faults, limit_s, lasting)
-        )
+        yield observations.lasting_end_ns, _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting))
     if observations.unserved is None:
-        return Check(Verdict.UNKNOWN, "the run ended before its final phase")
-    last_event = "fault was healed" if test.nemesis else "operation"
+        return
     if observations.unrecovered is not None:
-        return _build_liveness_check(
-            *recovery_failures(observations.unrecovered, observations.unserved, limit_s, last_event)
-        )
-    if observations.unserved:
+        violations = recovery_failures(observations.unrecovered, observations.unserved, limit_s, last_event)
+        yield observations.final_end_ns, _build_liveness_check(*violations)
+    elif observations.unserved:
         violation = unserved_violation(observations.unserved, limit_s, last_event)
-        return _build_liveness_check(violation, detail=_describe_final_timeouts(test, events))
-    workload, stall_limit_s = WORKLOADS.find(test.workload), observations.stall_limit_s
-    if stall_limit_s is not None:
+        yield observations.final_end_ns, _build_liveness_check(violation, detail=_describe_final_timeouts(test, events))
+    elif (stall_limit_s := observations.stall_limit_s) is not None and not keys:
         # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
         stall_limit_s += max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
-        if stall := find_first_stall(events, workload.reads, stall_limit_s):
-            return _build_liveness_check(stall_violation(stall, stall_limit_s))
-    without = f", without {', '.join(observations.absent)}, whose data is damaged" if observations.absent else ""
-    return Check(Verdict.VALID, f"the healed cluster served every {workload.unit}{without}")
-
-
-def excuse_corruption(recovery: Check, events: Sequence[Event]) -> Check:
-    """Return the check of recovery, but unknown instead of invalid if a node may still have corrupted data."""
-    nodes = sorted({node for fault in recorded_faults(events) for node in list_unrepaired_nodes(fault.final_evidence)})
-    if recovery.verdict is not Verdict.INVALID or not nodes:
-        return recovery
-    cause = f"{', '.join(nodes)} wrote to the disk after reading corrupted data, and may be right to refuse to work"
-    return Check(Verdict.UNKNOWN, f"recovery was not tested: {cause}", recovery.reason)
+        if stall := find_first_stall(events, WORKLOADS.find(test.workload).reads, stall_limit_s):
+            yield stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s))
 
 
 def _describe_never_served(test: Test, problem: str, events: Sequence[Event]) -> str:

@@ -9,6 +9,7 @@ import msgspec
 from splitbrain.harness.cluster.custom_faults import CustomFaults
 from splitbrain.harness.cluster.damage import PATIENCE_S, DamagedNodes
 from splitbrain.harness.cluster.leadership import Leadership
+from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.cluster.membership import Members, SingleMembers
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
@@ -83,7 +84,7 @@ class Cluster(LiveNodes):
         `EnvironmentFailure` if a node cannot be observed.
         """
         environment = self.environment
-        nodes = await environment.on_all(environment.nodes, environment.observe)
+        nodes = await self.on_all(environment.nodes, self.observe_node)
         members = self.members.joined_nodes  # now, because it must not be older than the names of the members
         running = [
             node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
@@ -109,7 +110,7 @@ class Cluster(LiveNodes):
                     details = [
                         diagnosis or problem,
                         *([] if diagnose else await self._describe_first_wrong_address()),
-                        *await self._describe_last_output(self.environment.nodes, "last printed"),
+                        *await self.describe_last_output(self.environment.nodes, "last printed"),
                         *await self._describe_status_timeouts(),
                         f"if it needs longer, raise {describe_setting('startup_timeout')}",
                     ]
@@ -169,9 +170,9 @@ class Cluster(LiveNodes):
                     deadline_ns = 0
             if self.environment.now_ns() >= next_look_ns:
                 next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
-                is_lost = await self._has_lost_node([node for node in nodes if node not in (*statuses, *damaged.nodes)])
-                intact = [node for node in nodes if node not in damaged.nodes]
-                if not await self.environment.restart_exited(intact) and is_lost:
+                required = self.list_required()
+                lost = await self.list_lost([node for node in required if node not in statuses])
+                if not await self.environment.restart_exited(required) and lost and self._needs(lost, statuses):
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
                 return Problem.combine(
@@ -179,21 +180,31 @@ class Cluster(LiveNodes):
                 )
             await self.environment.sleep(_POLL_S)
 
-    async def _has_lost_node(self, silent: Sequence[Node]) -> bool:
-        """Return whether one of the silent nodes has exited, nothing will restart it, and the cluster needs it.
+    def list_required(self) -> list[Node]:
+        """Return the nodes that should run: no fault keeps them down, or excuses them from recovering."""
+        excused = self.ledger.list_excused(RECOVERY)
+        return [node for node in self.environment.nodes if node not in excused and not self.ledger.is_down(node)]
 
-        Systemd or a container engine may restart a node that the harness did not create. An adapter with its own
-        `problem` may accept a cluster that lacks a node. Simulated runs must repeat exactly, and waiting costs little.
+    async def list_lost(self, nodes: Sequence[Node]) -> list[Node]:
+        """Return those of the nodes that have exited, and that only the harness would start again.
+
+        Systemd or a container engine may restart a node that the harness did not create. Simulated runs must repeat
+        exactly, and waiting costs little.
         """
-        environment, system = self.environment, self.system
-        may_be_restarted = environment.is_formed or system.service is not None
-        if environment.is_simulated or may_be_restarted or type(system).problem is not System.problem:
-            return False
-        for node in silent:
-            # While any role of the node runs, it may be the one that `status` asks, and may still be starting.
-            if (await environment.observe(node)).pid is None and await environment.unexpected_exits(node):
-                return True
-        return False
+        environment = self.environment
+        if environment.is_simulated or environment.is_formed or self.system.service is not None:
+            return []
+        # While any role of the node runs, it may be the one that `status` asks, and may still be starting.
+        stopped = [node for node in nodes if (await environment.observe(node)).pid is None]
+        return [node for node in stopped if await environment.unexpected_exits(node)]
+
+    def _needs(self, lost: Sequence[Node], statuses: Mapping[Node, NodeStatus]) -> bool:
+        """Return whether the cluster cannot be healthy without these nodes. An adapter's own `problem` may allow it."""
+        others = [node for node in self.environment.nodes if node not in lost]
+        is_all_that_lacks = statuses.keys() == {*others} and (
+            not others or self.system.problem(others, statuses) is None
+        )
+        return type(self.system).problem is System.problem or is_all_that_lacks
 
     async def _describe_status_timeouts(self) -> list[Problem]:
         """Return a hint if `status` timed out or failed on any node. It has no rule, so it changes no signature."""
@@ -211,7 +222,7 @@ class Cluster(LiveNodes):
     async def _describe_exits(self) -> list[Problem]:
         """Return which nodes' processes have ended, with the last lines of their logs."""
         running = await self.environment.on_all(self.environment.nodes, self.environment.is_running)
-        return await self._describe_last_output(
+        return await self.describe_last_output(
             [node for node in running if not running[node]], "ended, and last printed"
         )
 
@@ -236,7 +247,7 @@ class Cluster(LiveNodes):
             else []
         )
 
-    async def _describe_last_output(self, nodes: Sequence[Node], label: str) -> list[Problem]:
+    async def describe_last_output(self, nodes: Sequence[Node], label: str) -> list[Problem]:
         """Return a problem for each group of nodes with the same last line of output, including how they exited."""
         last_lines = await self.environment.on_all(nodes, self.environment.last_log_line)
         endings = await self.environment.on_all(nodes, self.environment.unexpected_exits)

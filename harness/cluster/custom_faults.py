@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 import msgspec
 
+from splitbrain.harness.cluster.ledger import EXITS, LOGS
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
@@ -125,7 +126,7 @@ class CustomFaults:
                     return
                 if self._deadline_ns is not None:  # `stop` may need the nodes that `start` has stopped
                     with suppress(EnvironmentFailure):
-                        await environment.on_all(self._list_held(name), environment.start)
+                        await environment.on_all(self._list_held(name), self._cluster.start)
                 if self._deadline_ns is not None and environment.now_ns() >= self._deadline_ns:
                     return
                 await environment.sleep(_RETRY_S)
@@ -142,7 +143,6 @@ class CustomFaults:
 
     async def control(self, name: str, node: Node, method: str, *arguments: Any) -> object:  # noqa: ANN401
         """Carry out `NodeLocation.stop` or the like for the named fault. Raises `EnvironmentFailure`."""
-        environment = self._environment
         if not any(fault == name for fault, _ in self._pending):
             raise EnvironmentFailure(f"node.{method}: the fault {name} has ended")
         if method in ("read_file", "write_file"):
@@ -155,19 +155,21 @@ class CustomFaults:
             raise EnvironmentFailure(f"node.{method}: the fault {holder} controls {node} just now")
         hold = await self._hold(name, node)
         if method == "kill":
-            return f"killed {node}" if await environment.kill(node) else None
+            return f"killed {node}" if await self._cluster.kill(node) else None
         if hold.mark_started is None and self.supervisor is not None:
             hold.mark_started = self.supervisor.record_shutdown(node)
-        was_running, was_killed = await environment.stop(node, *arguments)
+        was_running, was_killed = await self._cluster.stop(node, *arguments)
         if was_killed:
-            environment.say(outcome := f"{node} did not exit within {arguments[0]:g} s of SIGTERM, and was killed")
+            self._environment.say(
+                outcome := f"{node} did not exit within {arguments[0]:g} s of SIGTERM, and was killed"
+            )
             return outcome
         return f"stopped {node}" if was_running else None
 
     async def _hold(self, name: str, node: Node) -> _Hold:
         hold = self._holds.setdefault(node, _Hold(name))
         if name in self._crashing:
-            await self._cluster.excuses.begin(node, name)
+            await self._cluster.ledger.excuse(node, (EXITS, LOGS), f"{name} may crash it", until=f"{name} ends")
         return hold
 
     def _list_held(self, name: str) -> list[Node]:
@@ -175,7 +177,7 @@ class CustomFaults:
 
     async def _start_node(self, name: str, node: Node) -> str | None:
         was_running = await self._environment.is_running(node)
-        await self._environment.start(node)
+        await self._cluster.start(node)
         if (hold := self._holds.get(node)) is not None:
             if hold.mark_started is not None:
                 hold.mark_started()
@@ -188,7 +190,7 @@ class CustomFaults:
         name = self._holds[node].fault
         if name in self._crashing:
             if not await self._cluster.statuses([node]):  # it may be about to refuse what `stop` has since repaired
-                await self._environment.kill(node)
-            await self._cluster.excuses.end(node, name)
+                await self._cluster.kill(node)
+            await self._cluster.ledger.withdraw(node, f"{name} ends")
         await self._start_node(name, node)
         self._holds.pop(node, None)

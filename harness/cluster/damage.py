@@ -1,23 +1,28 @@
 """The nodes that `wipe` or `damage` has hit: start them again, and follow whether they catch up.
 
-Such a node may refuse to work, at once or at any later start, so it stays damaged until a new member replaces it.
+A node may refuse damaged files at any later start, so it is excused until they are replaced. A wiped node has no such
+files, and is excused only until it has caught up.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import math
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 
+from splitbrain.harness.cluster.ledger import DATA_REPLACED, EXITS, LOGS, RECOVERY
 from splitbrain.harness.cluster.membership import Members
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.systems.base import NodeStatus, System
+from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.support import find_lacking
 
 PATIENCE_S = 10.0
 """How long a damaged node that keeps running gets to catch up, before it counts as refusing to work."""
 
-_EXCUSE = "damaged data"
+_CAUGHT_UP = "it has caught up"
+_CATCH_UP_POLL_S = 0.25
 _POLL_S = 0.1
 
 
@@ -32,51 +37,72 @@ class DamagedNodes:
         self._caught_up: set[Node] = set()
         self._starting: set[Node] = set()
         self._repairs = 0
+        self.unverified_nodes: frozenset[Node] = frozenset()
+        """The nodes that may not have caught up, which the harness cannot tell if the adapter has no `status`."""
         self.absent: Collection[Node] = ()
+        """The nodes without which the healed cluster had to do."""
         self.failure: EnvironmentFailure | None = None
-
-    @property
-    def nodes(self) -> Collection[Node]:
-        return self._targets.keys()
+        """Why the last attempt to start a node has failed."""
 
     @property
     def unrecovered_nodes(self) -> frozenset[Node]:
+        """The nodes that have not caught up, or are down again."""
         return frozenset(self._targets.keys() - self._caught_up)
 
-    @property
-    def unverified_nodes(self) -> frozenset[Node]:
-        system = type(self._system)
-        is_blind = system.status is System.status and system.ask_status is System.ask_status
-        is_told = self._system.client_process_pool is not None and self._system.has_leader
-        return frozenset(self._targets if is_blind and not is_told else ())
-
-    def restart(self, node: Node, is_empty: bool) -> None:
+    def restart(self, node: Node, is_empty: bool, must_recover: bool = False) -> None:
+        """Excuse the node, and start it in the background: its setup commands may need other nodes."""
         self._targets[node] = None
         self._caught_up.discard(node)
         self._starting.add(node)
-        self._environment.spawn(self._start(node, is_empty))
+        self.unverified_nodes |= set() if self._cluster.has_status else {node}
+        self._environment.spawn(self._start(node, is_empty, (EXITS, LOGS) if must_recover else (EXITS, LOGS, RECOVERY)))
 
-    async def _start(self, node: Node, is_empty: bool) -> None:
-        environment = self._environment
+    async def _start(self, node: Node, is_empty: bool, checks: Sequence[str]) -> None:
+        cluster = self._cluster
         while node in self._starting:
             try:
-                await self._cluster.excuses.begin(node, _EXCUSE)
                 if is_empty:
-                    await self._cluster.programs.clear(node)  # of what an earlier attempt has left
-                    await self._cluster.programs.prepare(node)
-                await environment.start(node)
+                    await cluster.ledger.withdraw(node, DATA_REPLACED)
+                    await cluster.ledger.excuse(node, checks, "its data was wiped", until=_CAUGHT_UP)
+                    await cluster.programs.clear(node)  # of what an earlier attempt has left
+                    await cluster.programs.prepare(node)
+                else:
+                    await cluster.ledger.excuse(node, checks, "its data was damaged", until=DATA_REPLACED)
+                await cluster.start(node)
             except EnvironmentFailure as failure:
                 self.failure = failure
-                await environment.sleep(10 * _POLL_S)
+                await self._environment.sleep(10 * _POLL_S)
             else:
                 self._starting.remove(node)
         self.failure = self.failure if self._starting else None
+        if is_empty:
+            await self._wait_until_caught_up(node)
+
+    async def _wait_until_caught_up(self, node: Node) -> None:
+        """End the excuse of a wiped node then. An open port proves nothing, so without `status` it must also answer."""
+        cluster, environment, opened_ns = self._cluster, self._environment, math.inf
+        while node in self._targets and node not in self._starting:
+            with suppress(EnvironmentFailure):  # the next fault, or the final phase, reports it
+                nodes = await cluster.on_all(environment.nodes, cluster.observe_node)
+                running = [name for name, seen in nodes.items() if seen.pid is not None and not seen.paused]
+                asked = [name for name in running if node in running and name not in cluster.list_unreachable()]
+                self.observe(nodes, await cluster.statuses(asked))
+                opened_ns = min(opened_ns, environment.now_ns()) if node in self._caught_up else math.inf
+                if node in self._caught_up and (cluster.has_status or cluster.served_ns.get(node, 0) > opened_ns):
+                    await cluster.ledger.withdraw(node, _CAUGHT_UP)
+                    if node not in cluster.ledger.list_excused(EXITS):  # it may have been damaged meanwhile
+                        self._targets.pop(node, None)
+                    return
+            await environment.sleep(_CATCH_UP_POLL_S)
 
     async def _forget(self, node: Node) -> None:
         self._targets.pop(node, None)
-        await self._cluster.excuses.end(node, _EXCUSE)
+        self.unverified_nodes -= {node}
+        for until in (DATA_REPLACED, _CAUGHT_UP):
+            await self._cluster.ledger.withdraw(node, until)
 
     def observe(self, nodes: Mapping[Node, NodeObservation], statuses: Mapping[Node, NodeStatus]) -> None:
+        """Take note of the nodes that have caught up."""
         intact = [node for node in nodes if node not in self.unrecovered_nodes]
         for node, target in self._targets.items():
             # An update that the node has lost may be on just one other node.
@@ -91,12 +117,18 @@ class DamagedNodes:
         return status is not None and status.last >= target and bool(status.leader or not self._system.has_leader)
 
     def find_behind(self, statuses: Mapping[Node, NodeStatus]) -> list[Node]:
+        """Return the nodes that need not recover, and do not answer, know no leader, or have a shorter log."""
         last = max((status.last for status in statuses.values()), default=0)
-        return sorted(node for node in self.nodes if not self._is_serving(statuses.get(node), last))
+        return sorted(
+            node
+            for node in self._cluster.ledger.list_excused(RECOVERY)
+            if not self._is_serving(statuses.get(node), last)
+        )
 
     # -- replacement
 
     def repair(self, nodes: Collection[Node]) -> None:
+        """Replace those of the nodes that do not catch up, in the background, if the system's members can change."""
         self._repairs += 1
         self._environment.spawn(self._repair(nodes))
 
@@ -127,6 +159,7 @@ class DamagedNodes:
         return 2 * len(nodes) < len(self._environment.nodes)
 
     def find_obstacle(self) -> str | None:
+        """Return why the cluster need not serve without its `absent` nodes; None if it must."""
         if not self.absent or (
             self._leaves_majority(self.absent) and self._system.has_failover_with(self._system.tuning)
         ):

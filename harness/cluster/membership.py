@@ -12,6 +12,7 @@ from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING
 
+from splitbrain.harness.cluster.ledger import EXITS, LOGS
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
@@ -28,7 +29,7 @@ _TRANSFER_TIMEOUT_S = 1.0
 _RETRY_DELAY_S = 0.1
 _CALL_DELAY_S = 0.25
 _MAX_WAITS_FOR_LATE_CALLS = 2
-_EXCUSE = "removed"
+_REMOVED = "it is removed"
 
 
 class Members:
@@ -81,6 +82,11 @@ class Members:
         return None
 
     @property
+    def is_unconfirmed(self) -> bool:
+        """Whether members have changed only on the adapter's word, because no leader has ever reported them."""
+        return False
+
+    @property
     def is_complete(self) -> bool:
         """Whether every node has a member, and no change is in progress."""
         return not (self._is_changing or self._vacant)
@@ -113,7 +119,7 @@ class Members:
         environment, self.failure = self._environment, None
         try:
             for node in sorted(self._vacant.intersection(nodes)):
-                await environment.start(node)
+                await self._cluster.start(node)
                 self._vacant.remove(node)
             self._attempts += 1  # start at another node each time: a node may wrongly believe that it is the leader
             first = environment.nodes[self._attempts % len(environment.nodes)]
@@ -140,7 +146,8 @@ class SingleMembers(Members):
         self._removed: set[Node] = set()
         """The vacant nodes that are certainly not in the cluster's configuration."""
         self._waiting_for: str | None = None
-        self._has_joined = self._has_late_call = False
+        self._has_added = self._has_late_call = False
+        self._confirmations: set[bool] = set()
         self.call_error: str | None = None
         """How the last call of the adapter has failed; None if it has succeeded."""
         self.repeats_calls = False
@@ -163,9 +170,13 @@ class SingleMembers(Members):
     def find_obstacle(self) -> str | None:
         if self._has_late_call:
             return "a call of `add_member` or `remove_member` never returned, and may have undone a later one"
-        if not self.is_complete and (self.call_error or not self._has_joined):
+        if not self.is_complete and (self.call_error or not self._has_added):
             return f"the adapter could not change the members: {self.find_unfinished_change()}"
         return None
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        return self._confirmations == {False}
 
     async def _try_change(self, nodes: Collection[Node]) -> bool:
         self.failure = None
@@ -182,11 +193,11 @@ class SingleMembers(Members):
 
     async def _remove(self, node: Node) -> None:
         environment = self._environment
-        await self._cluster.excuses.begin(node, _EXCUSE)
+        await self._cluster.ledger.excuse(node, (EXITS, LOGS), "its member is being removed", until=_REMOVED)
         while not await self._call(REMOVE, node) or await self._is_listed(node):
             await environment.sleep(_CALL_DELAY_S)
         await super().end(node)
-        await self._cluster.excuses.end(node, _EXCUSE)
+        await self._cluster.ledger.withdraw(node, _REMOVED)
         self._removed.add(node)
 
     async def _add(self, node: Node) -> bool:
@@ -201,17 +212,23 @@ class SingleMembers(Members):
         is_added = False
         while self._system.add_before_start and not (is_added := await self._call(ADD, node)):
             await environment.sleep(_CALL_DELAY_S)
-        await environment.start(node)
+        await self._cluster.start(node)
         while await environment.is_running(node):
             is_added = is_added or await self._call(ADD, node)
+            await self._note_addition(node, is_added)
             if is_added and await self._is_ready(node):
                 self._vacant.remove(node)
-                self._has_joined, self._waiting_for = True, None
+                self._waiting_for = None
                 return True
             await environment.sleep(_CALL_DELAY_S)
+        await self._note_addition(node, is_added)
         last_line = short(await environment.last_log_line(node) or "nothing", 500)
         self._waiting_for = f"the new member on {node} exited, and last printed: {last_line}"
         return False
+
+    async def _note_addition(self, node: Node, has_returned: bool) -> None:
+        """Note whether `add_member` is known to work. From then on, it is up to the system to make a member ready."""
+        self._has_added = self._has_added or (has_returned and await self._is_listed(node) is not False)
 
     async def _is_ready(self, node: Node) -> bool:
         status = (await self._cluster.statuses([node])).get(node)
@@ -223,6 +240,7 @@ class SingleMembers(Members):
     async def _is_listed(self, node: Node) -> bool | None:
         """Return whether the leader reports the node as a member; None if no leader reports any."""
         leading = [status for status in (await self._cluster.statuses()).values() if status.leads and status.members]
+        self._confirmations.add(bool(leading))
         if not leading:
             return None
         members = max(leading, key=lambda status: status.term or 0).members

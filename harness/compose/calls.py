@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 from splitbrain.harness.compose.program import Model
@@ -21,11 +22,12 @@ def inspect_service(client: DockerClient, container: str) -> ServiceState:
     """Return the state of a container. It is healthy only if its latest check has passed."""
     state = client.api.inspect_container(container)["State"]
     exit_code = state["ExitCode"] if state["Status"] in ("exited", "dead") else None
+    exit_ns = 0 if exit_code is None else int(datetime.fromisoformat(state["FinishedAt"]).timestamp() * 1e9)
     if not (health := state.get("Health")):
-        return ServiceState(exit_code)
+        return ServiceState(exit_code, exit_ns=exit_ns)
     is_healthy = state["Running"] and health["Status"] == "healthy" and not health["FailingStreak"]
     output = "".join(check["Output"] for check in (health["Log"] or [])[-1:])
-    return ServiceState(exit_code, is_healthy, " ".join(output.split()))
+    return ServiceState(exit_code, is_healthy, " ".join(output.split()), exit_ns)
 
 
 def inspect_image(client: DockerClient, image: str) -> Model:

@@ -36,7 +36,7 @@ from splitbrain.harness.compose.startup import (
     is_restarted,
 )
 from splitbrain.harness.compose.system import ComposeSystem
-from splitbrain.harness.environments.base import Capability, Node
+from splitbrain.harness.environments.base import Capability, Node, Obstacle
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, kill_commands
@@ -343,11 +343,16 @@ class ComposeEnvironment(PodEnvironment):
         reason = self._find_data_obstacle()
         return {**await super().find_obstacles(), **({Capability.DATA: reason} if reason else {})}
 
-    async def find_recovery_obstacle(self) -> str | None:
+    async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
+        """A helper that has failed is one, unless the cluster has served without it."""
         for name, state in (await self._inspect_services()).items():
-            if state.exit_code and name in self._helpers:
-                return f"the helper service {name} {await self._describe_exit(name)}"
-        return await super().find_recovery_obstacle()
+            if (
+                state.exit_code
+                and name in self._helpers
+                and (exit_ns := state.exit_ns - self.origin.wall_ns) > served_ns
+            ):
+                return Obstacle(f"the helper service {name} {await self._describe_exit(name)}", exit_ns)
+        return await super().find_recovery_obstacle(served_ns)
 
     async def fetch(self, directory: Path) -> None:
         await super().fetch(directory)

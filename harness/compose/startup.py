@@ -22,6 +22,8 @@ class ServiceState(NamedTuple):
     exit_code: int | None = None
     is_healthy: bool | None = None
     health_output: str = ""
+    exit_ns: int = 0
+    """When it exited, in nanoseconds since the epoch."""
 
 
 def describe_unhealthy(name: str, state: ServiceState) -> str:

@@ -72,12 +72,11 @@ class NodeObservation(msgspec.Struct, frozen=True):
         return next((measurement for measurement in self.measured if isinstance(measurement, kind)), kind())
 
 
-class OutputRange(NamedTuple):
-    """A range of the bytes that a node has printed, which a fault explains or, without `is_certain`, may explain."""
+class Obstacle(NamedTuple):
+    """Why even a correct cluster may not have served since that time."""
 
-    begin: int
-    end: float
-    is_certain: bool = True
+    reason: str
+    since_ns: int = 0
 
 
 class Shutdown(NamedTuple):
@@ -268,10 +267,10 @@ class Machines(Runtime):
     async def sync_baseline(self) -> None:
         """Make the layers ignore the nodes' start: all that was written is durable, and no clock has been read."""
 
-    async def find_layer_failure(self, is_final: bool = False) -> str | None:
+    async def find_layer_failure(self, needs_disk: bool = False) -> str | None:
         """Return how the disk or clock layer has failed, so that the run says nothing about the system; else None.
 
-        At the end of a run, `is_final` also asks whether the disk faults could reach the system at all.
+        At the end of a run, `needs_disk` also asks whether the disk faults could reach the system at all.
         """
         return None
 
@@ -280,12 +279,12 @@ class Machines(Runtime):
         files = self.stray_data and await self.stray_data.find()
         return str(files) if files else None
 
-    async def find_recovery_obstacle(self) -> str | None:
-        """Return a side effect of the faults that may keep even a correct cluster from recovering; else None."""
+    async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
+        """Return what may keep even a correct cluster from recovering, given when it last served a client."""
         return None
 
-    def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
-        """Return the ranges of bytes that each node printed while the disk layer gave it errors or corrupted data."""
+    async def find_unused(self) -> Mapping[str, str]:
+        """Return the faults that act on something that the nodes have never used, each with the evidence of that."""
         return {}
 
     @abstractmethod

@@ -16,6 +16,8 @@ MONOTONIC, LIBFAKETIME = "monotonic", "libfaketime"
 
 CLOCKS = ("node", MONOTONIC, LIBFAKETIME)
 
+NO_CLOCK_READ = "no node ever read a clock"
+
 
 def format_offset(setting: ClockSetting) -> str:
     """Return the content of libfaketime's file. Raises `UsageError` if the library does not support the setting."""

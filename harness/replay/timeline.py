@@ -23,6 +23,7 @@ from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import logs
+from splitbrain.harness.cluster.ledger import LOGS
 from splitbrain.harness.environments.sim.programs.output import PrintedLine, read_printed_lines
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults.events import EventFault, correct_delay
@@ -88,7 +89,7 @@ def shorten(entries: Sequence[TimelineEntry], max_entries: int) -> list[Timeline
 
 def find_fatal_line_s(run: Path, results: SavedResults, check: str) -> float | None:
     """Return when a simulated program printed the line that made this check fail, if that is how it failed."""
-    if check != logs.CHECK:
+    if check != LOGS:
         return None
     return logs.find_printed_s(logs.find_cited_line(run, results))
 

@@ -10,10 +10,9 @@ from pathlib import Path
 
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exits import Exit, ExitPolicy, find_unexplained_exits, follows_corruption
+from splitbrain.harness.checks.exits import ExitPolicy, excuse_exit, find_unexplained_exits
 from splitbrain.harness.checks.invariants import check_raft_invariants
-from splitbrain.harness.environments.base import Environment
-from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.workloads.base import Workload
 
@@ -36,28 +35,17 @@ def is_due_for_check(length: int, checked_length: int, short_length: int) -> boo
 
 
 class ViolationWatch:
-    """Checks the history so far, key by key, and the `exits` of nodes, a list that grows during the run."""
+    """Checks the history so far, key by key, and the exits of nodes."""
 
-    def __init__(
-        self,
-        environment: Environment,
-        workload: Workload,
-        recorder: HistoryFile,
-        exits: Sequence[Exit],
-        policy: ExitPolicy,
-    ) -> None:
+    def __init__(self, cluster: Cluster, workload: Workload, recorder: HistoryFile, policy: ExitPolicy) -> None:
         self.seen_ns: int | None = None
         """When a violation was first seen."""
-        self._environment = environment
+        self._cluster, self._environment = cluster, cluster.environment
         self._workload = workload
         self._recorder = recorder
-        self._exits = exits
         self._policy = policy
         self._next_check_ns = 0
         self._event_count = 0
-        self._nemesis_events: list[Event] = []
-        self._pending_faults: set[str] = set()
-        """The operations of the nemesis that have been invoked, but have not completed."""
         self._events_by_key: dict[Key, list[Event]] = {}
         self._checked_lengths: dict[Key, int] = {}
 
@@ -85,20 +73,15 @@ class ViolationWatch:
         events = self._recorder.peek(self._event_count)
         self._event_count += len(events)
         for event in events:
-            if event.process == NEMESIS:
-                self._nemesis_events.append(event)
-                self._pending_faults ^= {event.f}
-            else:
+            if event.process != NEMESIS:
                 self._events_by_key.setdefault(event.key, []).append(event)
         return list(dict.fromkeys(event.key for event in events if event.process != NEMESIS))
 
     def _has_crash(self) -> bool:
         """Return whether a node has exited in a way that fails the run."""
-        crashes = [node_exit for node_exit in self._exits if self._policy.is_failure(node_exit)]
-        if not crashes or self._pending_faults:  # a fault that is being applied may explain the exit
-            return False
-        faults = recorded_faults(self._nemesis_events)
-        return any(not follows_corruption(crash, faults) for crash in find_unexplained_exits(crashes, faults))
+        excuses = self._cluster.ledger.excuses
+        crashes = find_unexplained_exits([*filter(self._policy.is_failure, self._cluster.exits.seen)], excuses)
+        return any(not excuse_exit(crash, excuses, is_certain=False) for crash in crashes)
 
     def _has_violation(self, changed_keys: Sequence[Key]) -> bool:
         """Return whether the history of one of these keys is invalid, however it continues."""

@@ -6,7 +6,6 @@ run pass. The samples go to `status.jsonl` for the report, and no verdict depend
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Literal
@@ -15,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import untrusted
+from splitbrain.harness.checks.exits import find_unexplained_exits
 from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, Cluster
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
@@ -65,10 +65,9 @@ async def _describe_stray_listener(environment: Environment, node: Node, listene
 
 async def describe_external_kills(cluster: Cluster) -> str | None:
     """Describe the nodes that were killed by a signal from outside the harness. Return None if there are none."""
-    endings = await cluster.on_all(cluster.environment.nodes, cluster.excuses.list_unexcused_exits)
-    signals = {
-        node: ending.signal for node, node_endings in endings.items() for ending in node_endings if ending.is_foreign
-    }
+    await cluster.exits.poll()
+    foreign = [node_exit for node_exit in cluster.exits.seen if node_exit.ending.is_foreign]
+    signals = {kill.node: kill.ending.signal for kill in find_unexplained_exits(foreign, cluster.ledger.excuses)}
     if not signals:
         return None
     description = ", ".join(f"{node} was ended by {name}" for node, name in signals.items())
@@ -91,17 +90,14 @@ class StatusSample(msgspec.Struct, frozen=True):
     log_bytes: Count = 0
 
 
-def start_recording(cluster: Cluster, run: Path, unreachable: Callable[[], Collection[Node]]) -> None:
-    """Sample each node until teardown, and append the samples that differ from the node's previous one.
-
-    Nodes in `unreachable()` are not asked: a fault drops packets to them, and ours must not count as its evidence.
-    """
+def start_recording(cluster: Cluster, run: Path) -> None:
+    """Sample each node until teardown, and append the samples that differ from the node's previous one."""
 
     async def record(node: Node) -> None:
         previous: StatusSample | None = None
         while True:
             with suppress(EnvironmentFailure, OSError):  # the run reports a lost machine or a full disk itself
-                sample = await _take_sample(cluster, node, is_reachable=node not in unreachable())
+                sample = await _take_sample(cluster, node, is_reachable=node not in cluster.list_unreachable())
                 if previous is None or replace(previous, time=sample.time) != sample:
                     _append(run / STATUS_LOG, sample)
                     previous = sample

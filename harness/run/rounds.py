@@ -29,6 +29,8 @@ _POLL_S = 0.05
 _READY_TIMEOUT_S = 10.0
 """How long a round waits for a leader, and then for the first answer to a client."""
 
+_ALL_NODES_TIMEOUT_S = 1.0
+
 MAX_INCOMPLETE_ROUNDS = 3
 """How many rounds a run tries, even after its time limit, while none has carried out every step."""
 
@@ -94,6 +96,8 @@ class RoundPlayer(msgspec.Struct, frozen=True):
     recorder: HistoryFile
     random: Random
     is_cancelled: Callable[[], bool]
+    client_nodes: int = 0
+    """How many nodes have clients."""
 
     async def play(self, operations: Generator, script: Script) -> tuple[Round, Played]:
         """Run the operations while the steps are played. The round that is returned ends with the steps."""
@@ -129,8 +133,16 @@ class RoundPlayer(msgspec.Struct, frozen=True):
         return None
 
     async def _wait_for_answer(self, first_index: int) -> None:
-        """Wait until a client has got an answer. A cluster that never served one cannot be blamed for an outage."""
+        """Wait until a client has got an answer. A cluster that never served one cannot be blamed for an outage.
+
+        The same holds for each node, so before the first fault the clients of all nodes get a moment.
+        """
         environment = self.cluster.environment
         deadline_ns = environment.now_ns() + int(_READY_TIMEOUT_S * 1e9)
         while environment.now_ns() < deadline_ns and not any(map(is_answer, self.recorder.peek(first_index))):
+            await environment.sleep(_POLL_S)
+        deadline_ns = environment.now_ns() + int(_ALL_NODES_TIMEOUT_S * 1e9)
+        while (
+            not first_index and environment.now_ns() < deadline_ns and len(self.cluster.served_ns) < self.client_nodes
+        ):
             await environment.sleep(_POLL_S)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -9,17 +10,17 @@ from random import Random
 
 import msgspec
 
-from splitbrain.checkers.history import NEMESIS, Event, Key
-from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.checks.custom import build_unknown_row, run_custom_checks
-from splitbrain.harness.checks.exits import ExitMonitor, ExitPolicy
+from splitbrain.harness.checks.exits import ExitPolicy
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.checks.observations import Round, RunObservations
-from splitbrain.harness.clients.base import Client, finish_clients, is_answer
+from splitbrain.harness.clients.base import ANSWERS, Client, finish_clients, is_answer
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.ledger import PAUSED
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
@@ -29,15 +30,11 @@ from splitbrain.harness.generator import (
     EXHAUSTED,
     After,
     AnyOf,
-    EachProcess,
     Generator,
     Limit,
-    Template,
     TimeLimit,
     Until,
-    clients,
     nemesis,
-    operations,
 )
 from splitbrain.harness.generator.context import Thread
 from splitbrain.harness.generator.explicit import ScheduledOperation, scheduled_generator
@@ -58,6 +55,7 @@ from splitbrain.harness.run import monitors
 from splitbrain.harness.run.driver import Driver, Handler, Preparable, Worker
 from splitbrain.harness.run.fail_fast import ViolationWatch, is_due_for_check
 from splitbrain.harness.run.faults import select_run_faults
+from splitbrain.harness.run.final_reads import FinalReads, start_after_expected_exits
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.rounds import RoundPlayer, RoundSource, watch_updates
 from splitbrain.harness.store import RunDirectory
@@ -73,8 +71,10 @@ from splitbrain.harness.workloads.pace import Pace
 _SHORT_RECOVERY_LIMIT_S = 10.0
 """The recovery limit when the outcome cannot count against the cluster, for example because a fault was not undone."""
 
-_MIN_RETRY_INTERVAL_S = 0.1
-"""The minimum time between attempts to read unserved keys. Without it, a cluster that refuses at once is flooded."""
+_POLL_S = 0.1
+
+_MIN_UPTIME_S = 2.0
+"""How long a node without `status` is watched after its last start. Many open a port before they load their data."""
 
 _SHORT_HISTORY_EVENTS = 20_000
 
@@ -117,6 +117,8 @@ class Session:
             traces=directory.path if system.has_raft_traces else None,
             fatal_log_patterns=system.fatal_log_patterns,
             system_version=self._version.declared,
+            downtime=self.cluster.ledger.downtime,
+            excuses=self.cluster.ledger.excuses,
             custom_checks={
                 check.name: build_unknown_row(check.name, "the run did not get that far")
                 for check in list_checks(system)
@@ -131,10 +133,8 @@ class Session:
         self._checked_length = 0
         self._policy = environment.policy
         self._workload = test.new_workload()
-        self._exit_watch = ExitMonitor(environment, self.cluster.excuses)
-        self._violation_watch = ViolationWatch(
-            environment, self._workload, recorder, self._exit_watch.exits, self.observations.exit_policy
-        )
+        self._violation_watch = ViolationWatch(self.cluster, self._workload, recorder, self.observations.exit_policy)
+        self._workers: list[Worker] = []
         self._has_unhealed_fault = False
         self._first_event = 0
         """The index in the history from which the final phase takes its keys."""
@@ -158,7 +158,7 @@ class Session:
             self.observations.failure = str(failure)
             if self.observations.exits is not None:
                 with suppress(EnvironmentFailure):  # a crash may be why the run was aborted
-                    await self._exit_watch.poll()
+                    await self.cluster.exits.poll()
         finally:
             await self._tear_down()
 
@@ -174,21 +174,21 @@ class Session:
         for spec in self._fault_specs:
             require_known_role(spec.name, spec.given, self.environment.roles())
         if not await self._set_up():
-            await self._collect_observations([])
+            await self._collect_observations()
             return
         faults = await self._select_faults()
-        workers = await self._prepare_workers()
+        self._workers = workers = await self._prepare_workers()
         await self.environment.sync_baseline()  # installers and initdb need not be crash-safe
-        controller, injector = self._create_nemesis()
+        injector = self._create_nemesis()
         if self._policy.watches_machines:
-            monitors.start_recording(self.cluster, self.directory.path, controller.unreachable_nodes)
+            monitors.start_recording(self.cluster, self.directory.path)
         with closing(injector):
             driver = self._create_driver(workers, injector)
             self.observations.began_ns = self.observations.began_ns or self.environment.now_ns()
             if self.test.fail_fast and self._policy.watches_traces and self.observations.traces is not None:
                 self.environment.spawn(self._violation_watch.watch_traces(self.observations.traces))
             await self._test_cluster(driver, injector, faults)
-        await self._collect_observations(workers)
+        await self._collect_observations()
 
     async def _test_cluster(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
         """Run the phases from the main phase to the custom checks. If rounds are not possible, faults are random."""
@@ -207,6 +207,7 @@ class Session:
         await self._run_main_phase(driver, injector, faults, self.observations.began_ns or 0)
         limit_s = await self._recover(driver, injector, faults)
         await self._run_closing_faults(driver, faults, limit_s)
+        await self._watch_started_nodes(driver, limit_s)
         injector.close()
         await self._run_custom_checks()
 
@@ -225,7 +226,7 @@ class Session:
     async def _set_up(self) -> bool:
         """Form a cluster from the started nodes, and begin to monitor their processes. False if `_form` says so."""
         if self._policy.watches_exits and self.observations.exit_policy.fails_on_signals:
-            self.observations.exits = self._exit_watch.exits  # so that a crash is reported even if the run is aborted
+            self.observations.exits = self.cluster.exits.seen  # so that a crash is reported even if the run is aborted
         if not await self._form():
             return False
         self.observations.leadership = self.cluster.leadership
@@ -234,7 +235,7 @@ class Session:
         )
         self.observations.system_version = self._version.describe(programs, [*self.environment.images.values()])
         if self._policy.watches_exits:
-            self.environment.spawn(self._exit_watch.poll_forever())
+            self.environment.spawn(self.cluster.exits.poll_forever())
         if self._policy.watches_machines:
             self.environment.spawn(monitors.watch_ports(self.environment))
             self.environment.spawn(monitors.watch_layers(self.environment))
@@ -279,11 +280,7 @@ class Session:
                     return
             await driver.drive(nemesis(recorded or at_random))
             await driver.drive(nemesis(random_schedule.final_generator(transient)))
-            deadline_ns = self._deadline_ns(test.recovery_limit_s)
-            self.observations.unserved_under_lasting_faults = await self._request_all_keys(driver, deadline_ns)
-            self.observations.lacked_members_under_lasting_faults = not self.cluster.members.is_complete
-            if self.observations.unserved_under_lasting_faults and self.cluster.damaged.nodes:
-                self.observations.recovery_obstacle = "the lasting fault and the damaged nodes may be a majority"
+            await self._create_final_reads(driver).check_lasting(self.observations)
 
     async def _heal(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> Problem | None:
         """End all faults. Return the problem if the cluster does not get all of its members back in time.
@@ -299,28 +296,9 @@ class Session:
         return None if unfinished is None else Problem(unfinished, "a change of membership did not end")
 
     async def _run_final_phase(self, driver: Driver, limit_s: float) -> None:
-        """Record whether the healed cluster becomes healthy and serves every key, both within one `limit_s`.
-
-        Failed operations are retried, since the leader may change at any time. If both succeed, the system's own probe
-        runs with a fresh `limit_s`. Nodes that another process has killed are recorded too.
-        """
-        observations, deadline_ns = self.observations, self._deadline_ns(limit_s)
-        observations.unrecovered = await self.cluster.wait_healthy(limit_s)
-        observations.absent = self.cluster.damaged.absent
-        if (attempts := self._policy.min_final_attempts) is not None:
-            # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
-            reserve_s = min(attempts * self.test.operation_timeout_s, limit_s)
-            deadline_ns = 0 if observations.unrecovered else max(deadline_ns, self._deadline_ns(reserve_s))
-        observations.unserved = await self._request_all_keys(driver, deadline_ns)
-        if not (observations.unrecovered or observations.unserved):
-            await self._read_after_convergence(driver)
-        if not (observations.unrecovered or observations.unserved or observations.absent):
-            connections = self.environment.admin_connections
-            observations.unrecovered = await connections.call_adapter(
-                self.system.probe_after_recovery, connections, limit_s
-            )
-        if observations.unrecovered or observations.unserved:
-            await self.cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
+        """Record whether the healed cluster recovers, and which nodes another process has killed."""
+        observations = self.observations
+        await self._create_final_reads(driver).check_healed(observations, limit_s)
         # After each final phase, since systemd forgets an exit when the closing faults restart the node.
         killed = await monitors.describe_external_kills(self.cluster)
         observations.interference = observations.interference or killed
@@ -330,6 +308,18 @@ class Session:
         if self._has_recovered and not self._has_ended_early() and (names := self._select_closing_faults(faults)):
             await driver.drive(nemesis(random_schedule.closing_generator(names)))
             await self._run_final_phase(driver, limit_s)
+
+    async def _watch_started_nodes(self, driver: Driver, limit_s: float) -> None:
+        """Repeat the final phase if a node exits soon after its last start, although it had opened its port."""
+        cluster = self.cluster
+        starts_s = [down.end for down in cluster.ledger.downtime if down.cause != PAUSED and down.end < math.inf]
+        if self._has_recovered and starts_s and not cluster.has_status:
+            count = len(cluster.exits.seen)
+            await self.environment.sleep(max(max(starts_s) + _MIN_UPTIME_S - self.environment.now_ns() / 1e9, 0))
+            await cluster.exits.poll()
+            if len(cluster.exits.seen) > count:
+                await start_after_expected_exits(cluster)
+                await self._run_final_phase(driver, limit_s)
 
     async def _run_custom_checks(self) -> None:
         """Run the adapter's checks. One that had no verdict in an earlier round is not valid because of a later one."""
@@ -353,12 +343,13 @@ class Session:
         """
         try:
             retraction = await self._close_client_processes()
-            self.observations.layer_failure = await self.environment.find_layer_failure(is_final=True) or retraction
+            self.observations.layer_failure = await self.environment.find_layer_failure(needs_disk=True) or retraction
             self.observations.images = self.environment.images
             await stop_abandoned_faults(self.cluster)
             await self._fetch_logs()
         finally:
             is_clean = False
+            self.cluster.ledger.close()
             try:
                 is_clean = await self.environment.teardown()
             finally:
@@ -373,7 +364,8 @@ class Session:
         """Play rounds until one fails, or until the source has no more."""
         cluster, observations, is_single = self.cluster, self.observations, self.test.crashes_first_start
         with closing(self._create_player(source, injector, faults)) as player:
-            rounds = RoundPlayer(cluster, driver, player, self.recorder, source.random, self._should_end_early)
+            nodes = min(self.test.concurrency, len(self.test.nodes)) if self._policy.watches_exits else 0
+            rounds = RoundPlayer(cluster, driver, player, self.recorder, source.random, self._should_end_early, nodes)
             while True:
                 script = _CALM if is_single else source.choose_script(cluster, self.test.recovery_limit_s / 2)
                 timing, played = await rounds.play(self._workload.generator(self._pace), script)
@@ -392,6 +384,7 @@ class Session:
         if self._first_event:  # a later round may have destroyed the data of an earlier one
             self._first_event = 0
             await self._run_final_phase(driver, limit_s)
+        await self._watch_started_nodes(driver, limit_s)
 
     def _watch_first_start(self, source: RoundSource, control: RunObservations) -> None:
         """Choose the steps of the first start, and have the environment hold a node for them."""
@@ -416,7 +409,7 @@ class Session:
         observations.began_ns, observations.is_first_start = self.environment.now_ns(), True
         observations.system_version = self._control.system_version
         with (
-            closing(self._create_nemesis()[1]) as injector,
+            closing(self._create_nemesis()) as injector,
             closing(self._create_player(source, injector, faults)) as player,
         ):
             self._first_start = played = await player.play(script, assign_roles(self.test.nodes, has_leader=False))
@@ -476,10 +469,6 @@ class Session:
         """Stop the client processes, if there are any. Return why their replies cannot be trusted, if that is so."""
         if (pool := self.system.client_process_pool) is None:
             return None
-        observations = self.observations
-        if pool.last_failure and observations.unserved and not observations.unrecovered:
-            cause = f"the client {pool.last_failure}, but it should have replied, with `info` if the node did not"
-            observations.recovery_obstacle = observations.recovery_obstacle or cause
         await pool.close(self.system.close_timeout_s)
         pool.save_logs(self.directory.path)
         return pool.retraction
@@ -504,16 +493,12 @@ class Session:
         """Copy the logs and traces to the run's directory, and record what the check of the logs needs."""
         await self.environment.fetch(self.directory.path)
         self.observations.logs = measure_logs(self.directory.path, self.test.nodes, self.system.logs)
-        errors, excused = self.environment.disk_error_output(), self.cluster.excuses.output
-        self.observations.excused_output = {
-            node: [*errors.get(node, ()), *excused.get(node, ())] for node in {*errors, *excused}
-        }
 
     async def _collect_exits(self) -> None:
         """Record the exits of nodes, and the stall limit."""
         if self.system.node_exit_is_failure or self._policy.watches_exits:
-            await self._exit_watch.poll()
-            self.observations.exits = [*self._exit_watch.exits]
+            await self.cluster.exits.poll()
+            self.observations.exits = [*self.cluster.exits.seen]
         self.observations.stall_limit_s = self.system.stall_limit_s
 
     async def _end_faults(self, driver: Driver, faults: Sequence[RecurringFault]) -> None:
@@ -521,15 +506,8 @@ class Session:
 
         Waits until all custom faults are stopped. The history records any that cannot be.
         """
-        environment = self.environment
         await driver.drive(nemesis(random_schedule.final_generator(faults)))
-        if self.system.expected_exits and self._policy.watches_exits:
-            await self._exit_watch.poll()
-            last_exits = {node_exit.node: node_exit for node_exit in self._exit_watch.exits}
-            is_expected = self.observations.exit_policy.is_expected
-            await environment.on_all(
-                [node for node, last in last_exits.items() if is_expected(last)], environment.start
-            )
+        await start_after_expected_exits(self.cluster)
         await self.cluster.custom_faults.finish(self.test.recovery_limit_s)
 
     async def _wait_for_members(self, injector: Nemesis) -> bool:
@@ -539,7 +517,7 @@ class Session:
         while self.environment.now_ns() < deadline_ns:
             if self.cluster.members.is_complete and await injector.settle(0) is None:
                 return True
-            await self.environment.sleep(_MIN_RETRY_INTERVAL_S)
+            await self.environment.sleep(_POLL_S)
         return False
 
     async def _choose_recovery_limit(self, membership_problem: Problem | None) -> float:
@@ -566,19 +544,16 @@ class Session:
             return liveness.has_served_before_faults(events)
         return self.test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout or any(map(is_answer, events))
 
-    async def _collect_observations(self, workers: Sequence[Worker]) -> None:
+    async def _collect_observations(self) -> None:
         """Close the clients, and record node exits, the stall limit, and the client methods that blocked."""
         await self._collect_exits()
         if (points := self.environment.points) is not None:
             self.observations.points = await points.count(self.test.nodes)
         self.observations.stray_data = await self.environment.describe_stray_data()
-        self.observations.recovery_obstacle = (
-            await self.environment.find_recovery_obstacle()
-            or self.cluster.damaged.find_obstacle()
-            or self.cluster.members.find_obstacle()
-            or self.observations.recovery_obstacle
-        )
-        for worker in workers:  # before teardown, since a client may contact its node when it closes
+        self.cluster.ledger.doubt_recovery(self.cluster.members.find_obstacle(), since_ns=0)
+        if obstacle := await self.environment.find_recovery_obstacle(max(self.cluster.served_ns.values(), default=0)):
+            self.cluster.ledger.doubt_recovery(*obstacle)
+        for worker in self._workers:  # before teardown, since a client may contact its node when it closes
             worker.close()
         self.observations.blocking = await self.environment.call_adapter(
             finish_clients, self.system, self.system.close_timeout_s
@@ -662,28 +637,10 @@ class Session:
             raise UsageError(f"crash points are not possible: {reason}")
         return faults
 
-    async def _request_all_keys(self, driver: Driver, deadline_ns: int) -> Sequence[Key]:
-        """Run the final operations on every key, retrying until the deadline. Return the keys that were not served."""
-        recorder, workload = self.recorder, self._workload
-        earlier_events = recorder.events()
-        keys, first_index = workload.keys(earlier_events[self._first_event :]), len(earlier_events)
-        unserved: Sequence[Key] = keys
-        while unserved:
-            next_ns = self._deadline_ns(_MIN_RETRY_INTERVAL_S)
-            await driver.drive(workload.final_generator(unserved, self._pace))
-            unserved = workload.unserved(keys, recorder.events(first_index))
-            if self.environment.now_ns() >= deadline_ns:
-                return workload.starved(keys, recorder.events(first_index))
-            if unserved and (early_ns := next_ns - self.environment.now_ns()) > 0:
-                await self.environment.sleep(early_ns / 1e9)
-        return unserved
-
-    async def _read_after_convergence(self, driver: Driver) -> None:
-        """If the system is only eventually consistent, wait for it to converge, and let every client read every key."""
-        if self.test.consistency:
-            keys = self._workload.keys(self.recorder.events(self._first_event))
-            reads = EachProcess(operations(Template(FINAL_READ, key) for key in keys))
-            await driver.drive(clients(After(self.system.convergence_s, reads)))
+    def _create_final_reads(self, driver: Driver) -> FinalReads:
+        return FinalReads(
+            self.test, self.cluster, driver, self._workers, self.recorder, self._workload, self._pace, self._first_event
+        )
 
     def _deadline_ns(self, seconds: float) -> int:
         """Return the run's time `seconds` from now, in nanoseconds."""
@@ -703,10 +660,10 @@ class Session:
         first_key = max(first_key, self._first_key)
         return Pace(self.test.concurrency, len(self.test.nodes), self.test.rate, first_key, self.test.writers)
 
-    def _create_nemesis(self) -> tuple[FaultController, Nemesis]:
+    def _create_nemesis(self) -> Nemesis:
         targets = Random(f"{self.test.seed}/targets")
         controller = FaultController(self.cluster, self.undo_log, targets, self._should_skip_faults)
-        return controller, Nemesis(self.environment, controller, self.recorder.record, list_custom_faults(self.system))
+        return Nemesis(self.environment, controller, self.recorder.record, list_custom_faults(self.system))
 
     def _create_driver(self, workers: Sequence[Worker], injector: Nemesis | None = None) -> Driver:
         """Return a driver that passes client operations to the workers, and nemesis operations to the injector."""
@@ -738,11 +695,19 @@ class Session:
         """Return the worker of a thread. Threads are assigned to nodes round-robin."""
         node, limit_s = self.test.nodes[thread % len(self.test.nodes)], self.test.operation_timeout_s
         carry_out = self._workload.carry_out if self.test.operations is None else self._execute_scripted
+
+        async def serve(client: Client, operation: Event) -> Completion:
+            completion = await carry_out(client, operation)
+            if completion.type == "ok" or completion.error in ANSWERS:
+                served_ns[node] = max(operation.time, served_ns.get(node, 0))
+            return completion
+
+        served_ns = self.cluster.served_ns
         return Worker(
             lambda: self.environment.create_client(
                 (self.system.client_process_pool or self.system).open_client, node, limit_s
             ),
-            carry_out,
+            serve,
             lambda: self.environment.address_changes,
         )
 

@@ -15,7 +15,6 @@ from splitbrain.checkers.raft.violations import Finding
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
 from splitbrain.harness.agent.measurements import ProcessExit
-from splitbrain.harness.checks.exits import Exit
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.liveness import (
     crash_violation,
@@ -24,6 +23,7 @@ from splitbrain.harness.checks.liveness import (
     unserved_violation,
 )
 from splitbrain.harness.checks.outcome import Check, Failure, failed_check
+from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.signature import (
     Identity,
     Signature,

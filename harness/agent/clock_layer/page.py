@@ -118,7 +118,7 @@ class SharedPage:
             self._page.kinds[clock] = _SKEWED_MONOTONIC_CLOCK if skews_monotonic else _MONOTONIC_CLOCK
         self.skewed_clocks = WALL_CLOCKS + (MONOTONIC_CLOCKS if skews_monotonic else ())
         self.current = Generation(0, dict.fromkeys(self.skewed_clocks, Skew()))
-        self._start_ns = 0
+        self._start_ns, self._was_read = 0, False
         self.set_clock()
 
     def set_clock(self, offset_ms: float = 0.0, rate: float = 1.0, strobe_ms: float = 0.0) -> None:
@@ -142,7 +142,13 @@ class SharedPage:
                 skews[clock] = Skew(now_ns, self.current.skews[clock].show(now_ns) - now_ns, drift)
         self._publish({clock: skews[_BASE_CLOCKS.get(clock, clock)] for clock in self.skewed_clocks})
 
+    @property
+    def was_read(self) -> bool:
+        """Whether the node has ever read a clock, with any setting."""
+        return self._was_read or any(setting.wall_reads or setting.monotonic_reads for setting in self._page.settings)
+
     def _publish(self, skews: dict[int, Skew]) -> None:
+        self._was_read = self.was_read  # the oldest setting is about to be overwritten
         setting, number = _Setting(), self.current.number + 1
         for clock, skew in skews.items():
             setting.skews[clock][:] = skew

@@ -63,6 +63,7 @@ class Daemon:
         verbs: layer_rpc.Verbs = {
             "set_clock": lambda **setting: self._require_clock().set_clock(**setting),
             "read_clock": lambda: self._require_clock().page.read_evidence(),
+            "was_read": lambda: self._require_clock().page.was_read,
             "limitations": lambda: self._require_clock().list_limitations(),
             "problems": self._problems.copy,
             "stop": self._stop,

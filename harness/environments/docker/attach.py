@@ -25,7 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit
-from splitbrain.harness.environments.base import Node, PacketFilter, Shutdown
+from splitbrain.harness.environments.base import Node, Obstacle, PacketFilter, Shutdown
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
@@ -391,10 +391,11 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         async with self._filters_lock:
             await super()._set_filters(kind, filters)
 
-    async def find_recovery_obstacle(self) -> str | None:
+    async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
         if not self._moves:
-            return await super().find_recovery_obstacle()
-        return f"{self._moves[0]}, and the cluster may still use the old one: give each container a fixed address"
+            return await super().find_recovery_obstacle(served_ns)
+        hint = "give each container a fixed address"
+        return Obstacle(f"{self._moves[0]}, and the cluster may still use the old one: {hint}")
 
 
 def _rename_addresses(request: FilterRequest, renamed: Mapping[str, str]) -> FilterRequest:

@@ -38,7 +38,7 @@ from splitbrain.harness.environments.base import (
     Grudge,
     Node,
     NodeObservation,
-    OutputRange,
+    Obstacle,
     PacketFilter,
     Pair,
     Programs,
@@ -562,20 +562,21 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     async def sync_baseline(self) -> None:
         await self._layers.sync_baseline()
 
-    async def find_layer_failure(self, is_final: bool = False) -> str | None:
-        return await self._layers.find_failure(is_final)
+    async def find_layer_failure(self, needs_disk: bool = False) -> str | None:
+        return await self._layers.find_failure(needs_disk)
 
     async def describe_stray_data(self) -> str | None:
         return await self._layers.describe_stray_data()
 
-    async def find_recovery_obstacle(self) -> str | None:
+    async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
         for node in sorted(self._shifted_by_faketime):
             if await self._call_agent(node, "has_wall_deadline"):
-                return f"a clock fault may have stalled {node}, because libfaketime does not correct its pending timers"
-        return await self._layers.find_clock_limitation()
+                cause = "libfaketime does not correct its pending timers"
+                return Obstacle(f"a clock fault may have stalled {node}, because {cause}")
+        return Obstacle(reason) if (reason := await self._layers.find_clock_limitation()) else None
 
-    def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
-        return self._layers.error_output
+    async def find_unused(self) -> Mapping[str, str]:
+        return await self._layers.find_unused()
 
     async def _write_node_file(self, node: Node, path: str, text: str) -> None:
         """Write a file into the node's directory. Only the last component of `path` is used."""

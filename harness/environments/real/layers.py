@@ -5,7 +5,6 @@ The layers themselves are daemons beside each node; see `agent.layers`.
 
 from __future__ import annotations
 
-import math
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
@@ -18,9 +17,8 @@ from msgspec.structs import asdict
 
 from splitbrain.harness.agent.data_files import list_data_paths
 from splitbrain.harness.agent.layers import CLOCK, DISK
-from splitbrain.harness.agent.measurements import DiskLayerState
-from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node, OutputRange
-from splitbrain.harness.environments.clock_modes import MONOTONIC
+from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node
+from splitbrain.harness.environments.clock_modes import MONOTONIC, NO_CLOCK_READ
 from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.stray_data import StrayDataSearch
@@ -62,7 +60,6 @@ class NodeLayers:
         self._set_up: set[Node] = set()
         self._disks: dict[Node, DiskSetting] = {}
         self._nodes_with_errors: set[Node] = set()
-        self._error_output: dict[Node, list[OutputRange]] = {}
 
     @property
     def has_disk(self) -> bool:
@@ -177,9 +174,7 @@ class NodeLayers:
         if setting.volatile and not previous.volatile:
             await self._search.mark(node)
         self._disks[node] = setting  # first, because a fault that was applied only in part must be repaired as well
-        if setting.causes_errors and node not in self._nodes_with_errors:
-            begin = await self._environment.count_printed_bytes(node)
-            self._error_output.setdefault(node, []).append(OutputRange(begin, math.inf))
+        if setting.causes_errors:
             self._nodes_with_errors.add(node)
         await self._set_faults(node, setting)
         if setting.corrupt:
@@ -194,7 +189,6 @@ class NodeLayers:
             # Many correct programs stop serving after a disk error, until an operator restarts them.
             await self._environment.kill(node)
             await self._call(node, DISK, "repair" if setting.corrupt else "keep_failed_writes")
-            await self._close_error_output(node, setting)
             self._nodes_with_errors.remove(node)
         await self._set_faults(node, DiskSetting())
         self._disks[node] = DiskSetting()
@@ -207,18 +201,6 @@ class NodeLayers:
         await self._environment.kill(node)
         arguments |= {"seed": self._disk_random[node].getrandbits(32), "spared": self.spared}
         await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
-
-    async def _close_error_output(self, node: Node, setting: DiskSetting) -> None:
-        """End the node's last range in `error_output`. If it may have copied corrupted data, the rest is in doubt."""
-        ranges, end = self._error_output[node], await self._environment.count_printed_bytes(node)
-        ranges[-1] = ranges[-1]._replace(end=end)
-        if setting.corrupt and (await self._environment.observe(node)).get(DiskLayerState).writes_after_misread:
-            ranges.append(OutputRange(end, math.inf, is_certain=False))
-
-    @property
-    def error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
-        """The ranges of bytes that each node printed while its disk returned errors or corrupted data."""
-        return self._error_output
 
     @property
     def _search(self) -> StrayDataSearch:
@@ -235,9 +217,18 @@ class NodeLayers:
         counts = await gather_all(self._call(node, DISK, "counts", flush=True) for node in self._environment.nodes)
         return any(count["writes"] for count in msgspec.convert(counts, list[dict[str, int]]))
 
+    async def find_unused(self) -> Mapping[str, str]:
+        """See `Machines.find_unused`."""
+        unused, nodes = {}, self._environment.nodes
+        if self.has_clock and not any(await gather_all(self._call(node, CLOCK, "was_read") for node in nodes)):
+            unused[CLOCK] = NO_CLOCK_READ
+        if self.has_disk and not await self._has_written() and not await self._search.find():
+            unused[DISK] = f"{_NOTHING_WRITTEN} {self._search.home}"
+        return unused
+
     # -- failures of the layers
 
-    async def find_failure(self, is_final: bool) -> str | None:
+    async def find_failure(self, needs_disk: bool) -> str | None:
         """See `Machines.find_layer_failure`."""
         nodes = self._environment.nodes if self._installed else ()
         try:
@@ -247,8 +238,8 @@ class NodeLayers:
                     return f"{node}: {short(problems[0], 300)}"
             if side_effect := await self._find_side_effect(nodes):
                 return side_effect
-            if is_final and self._disks and not await self._has_written() and not await self._search.find():
-                return f"{_NOTHING_WRITTEN} {self._search.home}: keep the system's data there, or leave out disk faults"
+            if needs_disk and self._disks and (unused := (await self.find_unused()).get(DISK)):
+                return f"{unused}: keep the system's data there, or leave out disk faults"
         except EnvironmentFailure as failure:
             return f"the fault layers could not be checked: {failure}"
         return None

@@ -95,8 +95,8 @@ async def stop_abandoned_faults(cluster: Cluster) -> None:
         environment.heal,
         partial(environment.cut_clients, ()),
         partial(environment.shape, {}),
-        partial(environment.on_all, environment.nodes, environment.resume),
-        partial(environment.on_all, environment.nodes, environment.start),
+        partial(environment.on_all, environment.nodes, cluster.resume),
+        partial(environment.on_all, environment.nodes, cluster.start),
     ]
     for repair in repairs:
         with suppress(EnvironmentFailure):  # `stop` may work all the same

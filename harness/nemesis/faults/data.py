@@ -47,9 +47,10 @@ class LostData(Injection, frozen=True):
     async def apply(self, cluster: Cluster) -> Mapping[Node, str | None]:
         async def hit(node: Node) -> str | None:
             try:
+                await cluster.kill(node)
                 return await self._destroy(cluster, node)
             finally:
-                cluster.damaged.restart(node, is_empty=isinstance(self, Wiped))
+                self._restart(cluster, node)
 
         await self._require_files(cluster)
         return await cluster.on_all(self.nodes, hit)
@@ -60,7 +61,10 @@ class LostData(Injection, frozen=True):
 
     @abstractmethod
     async def _destroy(self, cluster: Cluster, node: Node) -> str | None:
-        """Kill the node and change its files. Return what has changed, if anything."""
+        """Change the node's files. Return what has changed, if anything."""
+
+    def _restart(self, cluster: Cluster, node: Node) -> None:
+        cluster.damaged.restart(node, is_empty=False)
 
     async def undo(self, cluster: Cluster) -> None:
         cluster.damaged.repair(self.nodes)
@@ -101,6 +105,11 @@ class Wiped(LostData, frozen=True):
     async def _destroy(self, cluster: Cluster, node: Node) -> str | None:
         count = await cluster.programs.clear(node)
         return f"{count} file{'s' * (count > 1)}" if count else None
+
+    def _restart(self, cluster: Cluster, node: Node) -> None:
+        is_minority = 2 * len(cluster.damaged.unrecovered_nodes | {*self.nodes}) < len(cluster.environment.nodes)
+        is_promised = is_minority and WipeFault.name in cluster.system.tolerated_faults
+        cluster.damaged.restart(node, is_empty=True, must_recover=is_promised)
 
 
 class Damaged(LostData, frozen=True):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
+from splitbrain.harness.cluster.ledger import DATA_REPLACED, EXITS, LOGS, RECOVERY
 from splitbrain.harness.environments.base import Capability, DiskSetting, Node
 from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.faults.process import Killed
@@ -62,6 +63,13 @@ all operations overlap, and a lost write could then be linearized before the one
 """
 _RETRIED_SYNC_MS = 200.0
 
+_OUTAGE_S = 0.2
+"""How long all nodes stay without power at least. An update that succeeds meanwhile has not gone to them."""
+
+_REPAIRED = "its disk is repaired"
+_EXIT_DELAY_S = 1.0
+"""A real process takes a while from the failed write to its exit."""
+
 _CORRUPT_START_TIMEOUT_NS = 3_000_000_000
 """After this time, a node that has read the flipped bit and neither answers nor exits counts as refusing to start."""
 
@@ -79,14 +87,16 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
         """Give each node's disk the setting. For `corrupt`, also kill and restart the node."""
 
         async def break_disk(node: Node) -> None:
+            if self.setting.causes_errors:
+                await cluster.ledger.excuse(node, (EXITS, LOGS), f"its disk was faulty ({self.kind})", until=_REPAIRED)
             await cluster.environment.set_disk(node, self.setting)
             if self.kind == "corrupt":  # a node reads its disk only when it starts
-                await cluster.environment.kill(node)
-                await cluster.environment.start(node)
+                await cluster.kill(node)
+                await cluster.start(node)
             elif self.is_sudden:
                 await cluster.environment.set_disk(node, DiskSetting())
 
-        were_running = await cluster.on_all(self.nodes, cluster.environment.kill) if self.is_sudden else None
+        were_running = await cluster.on_all(self.nodes, cluster.kill) if self.is_sudden else None
         await cluster.on_all(self.nodes, break_disk)
         return were_running
 
@@ -98,17 +108,30 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
 
         async def repair(node: Node) -> None:
             if self.setting.volatile:
-                await cluster.environment.kill(node)  # unsynced writes are lost with the process
+                await cluster.kill(node)  # unsynced writes are lost with the process
             if self.kind == "corrupt":
-                await cluster.environment.kill(node)  # it may be starting just now, and would exit after this
+                await cluster.kill(node)  # it may be starting just now, and would exit after this
             await cluster.environment.set_disk(node, DiskSetting())
-            await cluster.environment.start(node)
+            if self.setting.causes_errors:
+                await self._end_excuse(cluster, node)
+            await cluster.start(node)
 
         if self.setting.volatile and cluster.environment.has_processes and not self.is_sudden:
             await self._prepare_power_failure(cluster)
             # Real nodes take time to kill, and one that was back early would recover its data from the others.
-            await cluster.on_all(self.nodes, cluster.environment.kill)
+            await cluster.on_all(self.nodes, cluster.kill)
+            if len(self.nodes) == len(cluster.environment.nodes):
+                await cluster.environment.sleep(_OUTAGE_S)
         await cluster.on_all(self.nodes, repair)
+
+    async def _end_excuse(self, cluster: Cluster, node: Node) -> None:
+        """Expect the node to work again, unless it may have copied corrupted data."""
+        observation = await cluster.observe_node(node)
+        may_be_exiting = observation.pid is not None and not cluster.environment.is_simulated
+        await cluster.ledger.withdraw(node, _REPAIRED, _EXIT_DELAY_S if may_be_exiting else 0)
+        if self.kind == "corrupt" and observation.get(DiskLayerState).writes_after_misread:
+            reason = f"{node} wrote to the disk after reading corrupted data, and may be right to refuse to work"
+            await cluster.ledger.excuse(node, (EXITS, LOGS, RECOVERY), reason, DATA_REPLACED, is_certain=False)
 
     async def _prepare_power_failure(self, cluster: Cluster) -> None:
         """Make the last moments before the power fails likely to expose a bug."""
@@ -272,12 +295,6 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
 
 def _has_layer(cluster: ClusterObservation) -> bool:
     return any(observation.get(DiskLayerState).is_installed for observation in cluster.nodes.values())
-
-
-def list_unrepaired_nodes(evidence: Evidence | None) -> list[Node]:
-    """Return the nodes that may still have corrupted data after the fault with this evidence has ended."""
-    nodes = (evidence or {}).get(_UNREPAIRED)
-    return list(map(str, nodes)) if isinstance(nodes, Mapping) else []
 
 
 def _sample_at_most(count: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:

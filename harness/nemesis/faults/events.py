@@ -153,11 +153,11 @@ class Kill(TriggeredInjection, frozen=True, tag="kill"):
 
     async def _crash(self, cluster: Cluster) -> bool:
         """Kill the node, and return whether it was running."""
-        return await cluster.environment.kill(self.node)
+        return await cluster.kill(self.node)
 
     async def undo(self, cluster: Cluster) -> None:
         if not cluster.members.is_vacant(self.node):
-            await cluster.environment.start(self.node)
+            await cluster.start(self.node)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Require that the node was killed or stalled in a sync, and that no process is left, even on its port."""
@@ -189,7 +189,7 @@ class PowerLoss(Kill, frozen=True, tag="power"):
         await cluster.environment.set_disk(self.node, disk)
         if self.step:
             await cluster.environment.sleep(_SYNC_S)
-        was_running = await cluster.environment.kill(self.node)
+        was_running = await cluster.kill(self.node)
         await cluster.environment.set_disk(self.node, DiskSetting())  # a new member may start here at any time
         return was_running
 
@@ -204,11 +204,11 @@ class Pause(TriggeredInjection, frozen=True, tag="pause"):
         return "paused"
 
     async def apply(self, cluster: Cluster) -> None:
-        if not await cluster.environment.pause(self.node):
+        if not await cluster.pause(self.node):
             raise NoTargetError(f"{self.node} is not running")
 
     async def undo(self, cluster: Cluster) -> None:
-        await cluster.environment.resume(self.node)
+        await cluster.resume(self.node)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         return Paused(self.nodes).evidence(observed)

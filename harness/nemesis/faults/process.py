@@ -43,9 +43,7 @@ class ProcessInjection(Injection, frozen=True, omit_defaults=True):
 
     async def kill(self, cluster: Cluster, node: Node) -> bool:
         """Kill the targeted processes of the node, and return whether they were running."""
-        return await (
-            cluster.environment.kill(node) if self.role is None else cluster.programs.kill_role(node, self.role)
-        )
+        return await (cluster.kill(node) if self.role is None else cluster.programs.kill_role(node, self.role))
 
     def narrow(self, observed: Observations) -> Observations:
         """Return the observations of only the targeted processes. Other roles must neither prove nor spoil a fault."""
@@ -82,7 +80,7 @@ class Killed(ProcessInjection, frozen=True):
         return await cluster.on_all(self.nodes, partial(self.kill, cluster))
 
     async def undo(self, cluster: Cluster) -> None:
-        await cluster.on_all(self.nodes, cluster.environment.start)
+        await cluster.on_all(self.nodes, cluster.start)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         observed = self.narrow(observed)
@@ -133,7 +131,7 @@ class Stopped(Injection, frozen=True):
         return ", ".join(self.nodes)
 
     async def apply(self, cluster: Cluster) -> Mapping[Node, Shutdown]:
-        return await cluster.on_all(self.nodes, partial(cluster.environment.stop, timeout_s=self.timeout_s))
+        return await cluster.on_all(self.nodes, partial(cluster.stop, timeout_s=self.timeout_s))
 
     async def undo(self, cluster: Cluster) -> None:
         await Killed(self.nodes).undo(cluster)
@@ -178,11 +176,11 @@ class ShutdownFault(OutageFault, frozen=True, kw_only=True):
 
 class Paused(ProcessInjection, frozen=True):
     async def apply(self, cluster: Cluster) -> None:
-        pause = cluster.environment.pause if self.role is None else partial(cluster.programs.pause_role, role=self.role)
+        pause = cluster.pause if self.role is None else partial(cluster.programs.pause_role, role=self.role)
         await cluster.on_all(self.nodes, pause)
 
     async def undo(self, cluster: Cluster) -> None:
-        await cluster.on_all(self.nodes, cluster.environment.resume)
+        await cluster.on_all(self.nodes, cluster.resume)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         observed = self.narrow(observed)
@@ -228,7 +226,7 @@ class Restarted(ProcessInjection, frozen=True):
     async def apply(self, cluster: Cluster) -> Mapping[Node, bool]:
         async def restart(node: Node) -> bool:
             was_running = await self.kill(cluster, node)
-            await cluster.environment.start(node)
+            await cluster.start(node)
             return was_running
 
         return await cluster.on_all(self.nodes, restart)

@@ -13,7 +13,8 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import CpuQuota, MemoryUse, Slowdown
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.cluster.ledger import EXITS
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
@@ -22,6 +23,8 @@ from splitbrain.harness.nemesis.units import share, size_megabytes, time_ms
 
 _MIN_OBSERVED_FRACTION = 0.5
 """The fraction of the requested stop time that must be observed. It is low because a period has only a few samples."""
+
+_RELEASED = "the memory is released"
 
 _MIN_ALLOCATED_FRACTION = 0.9
 """The fraction of the requested memory that must be allocated for the fault to count as proved."""
@@ -123,10 +126,22 @@ class MemoryPressure(Injection, frozen=True):
         return f"{round(self.megabytes)} MB beside {', '.join(self.nodes)}"
 
     async def apply(self, cluster: Cluster) -> None:
-        await cluster.on_all(self.nodes, lambda node: cluster.environment.consume_memory(node, round(self.megabytes)))
+        async def consume(node: Node) -> None:
+            await cluster.ledger.excuse(node, (EXITS,), "its machine was short of memory", until=_RELEASED)
+            await cluster.environment.consume_memory(node, round(self.megabytes))
+
+        await cluster.on_all(self.nodes, consume)
 
     async def undo(self, cluster: Cluster) -> None:
-        await cluster.on_all(self.nodes, lambda node: cluster.environment.consume_memory(node, 0))
+        """Release the memory, and start the nodes that have exited for lack of it."""
+
+        async def release(node: Node) -> None:
+            await cluster.environment.consume_memory(node, 0)
+            has_exited = await cluster.ledger.withdraw(node, _RELEASED)
+            if has_exited and not cluster.ledger.is_down(node) and not cluster.members.is_vacant(node):
+                await cluster.start(node)
+
+        await cluster.on_all(self.nodes, release)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         allocated = {node: observed.now.nodes[node].get(MemoryUse).megabytes for node in self.nodes}

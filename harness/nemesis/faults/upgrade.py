@@ -25,7 +25,7 @@ class Upgraded(Injection, frozen=True):
 
     async def undo(self, cluster: Cluster) -> None:
         """Keep the new version, but start the nodes in case `apply` failed after stopping them."""
-        await cluster.on_all(self.nodes, cluster.environment.start)
+        await cluster.on_all(self.nodes, cluster.start)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """A new version that exits at once has no pid, but was started: the recovery check blames the system."""

@@ -6,11 +6,11 @@ import pytest
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.agent.processes.tree import decode_exit_status
-from splitbrain.harness.checks.exits import Exit
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.liveness import crash_violation
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.testing.keywords import define_case

@@ -11,10 +11,11 @@ from splitbrain.harness.agent.measurements import Panic
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
 from splitbrain.harness.checks.crashes import check_exits
-from splitbrain.harness.checks.exits import Exit, ExitPolicy
+from splitbrain.harness.checks.exits import ExitPolicy
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.environments.base import OutputRange
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError

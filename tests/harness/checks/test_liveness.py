@@ -5,9 +5,9 @@ import pytest
 from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.agent.measurements import ProcessExit
-from splitbrain.harness.checks.exits import Exit
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.nemesis.history import Begun, Ended
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.raft_impl import register

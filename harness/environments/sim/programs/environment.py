@@ -24,11 +24,11 @@ from splitbrain.harness.environments.base import (
     FaultControl,
     Node,
     NodeObservation,
-    OutputRange,
     Pair,
     Programs,
     Shutdown,
 )
+from splitbrain.harness.environments.clock_modes import NO_CLOCK_READ
 from splitbrain.harness.environments.real.runtime import boot_id
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.programs import support
@@ -364,8 +364,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
     async def _search(self, node: Node, step: str, arguments: Mapping[str, object]) -> object:
         return getattr(self._searches[node], step)(**arguments)
 
-    def disk_error_output(self) -> Mapping[Node, Sequence[OutputRange]]:
-        return {name: node.error_output for name, node in self._nodes.items() if node.error_output}
+    async def find_unused(self) -> Mapping[str, str]:
+        return {} if any(node.host.clock.was_read for node in self._nodes.values()) else {"clock": NO_CLOCK_READ}
 
     # -- evidence
 

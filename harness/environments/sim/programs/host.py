@@ -99,6 +99,7 @@ class HostClock:
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
         self._wall, self._monotonic = Skew(), Skew()
+        self.was_read = False
         self._evidence = ClockShift()
 
     def set(self, setting: ClockSetting) -> None:
@@ -126,7 +127,7 @@ class HostClock:
 
     def count_reads(self, wall_reads: int, monotonic_reads: int) -> None:
         """Note that a program has just read the clocks. Under a strobe, a wrong reading is kept as evidence."""
-        old, now_ns = self._evidence, self._loop.now_ns
+        old, now_ns, self.was_read = self._evidence, self._loop.now_ns, True
         off_ns, time_ns = self._wall.show(now_ns) - now_ns, now_ns
         if self._wall.strobe_ns and not off_ns and old.time_ns is not None:
             off_ns, time_ns = old.off_ns or 0, old.time_ns

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import shlex
 import signal
@@ -15,7 +14,7 @@ from splitbrain.harness.agent.data_files import DataFiles, list_data_paths
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit, Slowdown
 from splitbrain.harness.agent.panics import MAX_OUTPUT_BYTES, add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
-from splitbrain.harness.environments.base import DiskSetting, NodeObservation, OutputRange
+from splitbrain.harness.environments.base import DiskSetting, NodeObservation
 from splitbrain.harness.environments.sim.loop import SimFuture
 from splitbrain.harness.environments.sim.programs.command import PythonCommand, find_executable, parse_command
 from splitbrain.harness.environments.sim.programs.escapes import EscapeError, build_refusal
@@ -40,8 +39,6 @@ class ProgramNode:
         self.roles: Sequence[str] = ()
         self.is_upgraded = False
         self.exits: list[ProcessExit] = []
-        self.error_output: list[OutputRange] = []
-        """What the node printed while its disk returned errors."""
         self._index = index
         self._launcher, self._loop = host.simulation.launcher, host.simulation.loop
         self._recorder = host.simulation.recorder
@@ -172,16 +169,11 @@ class ProgramNode:
 
         A volatile disk loses power when it stops being volatile. The adapter's `logs` are spared.
         """
-        disk, output = self.host.disk, self.host.output
+        disk = self.host.disk
         if not (disk.setting.volatile and setting.volatile):
-            has_errors = bool(self.error_output) and self.error_output[-1].end == math.inf
-            if disk.setting.volatile or has_errors:
+            if disk.setting.volatile or disk.setting.causes_errors:
                 self.kill()  # after a disk error, many correct programs stop serving until they are restarted
             if disk.setting.volatile:
                 disk.lose_power(list_data_paths(logs))
                 self._recorder.note_power_failure(self.host.name)
-            if has_errors:
-                self.error_output[-1] = self.error_output[-1]._replace(end=output.size)
-            if setting.causes_errors:
-                self.error_output.append(OutputRange(output.size, math.inf))
         disk.set(setting)

@@ -1,0 +1,89 @@
+"""Detect nodes that exit on their own.
+
+Exits are watched throughout, because a later fault may restart such a node, which would hide the crash.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+import msgspec
+
+from splitbrain.harness.agent.measurements import CRASH_SIGNALS, ProcessExit
+from splitbrain.harness.environments.base import Machines, Node
+from splitbrain.harness.escape import short
+
+_POLL_S = 1.0
+_EXTERNAL_EXIT_CAUSES = {
+    0: "as it does on SIGTERM or SIGINT",
+    254: "as it does if its port or its files cannot be used",
+}
+"""Exit statuses that point to a cause outside the node. See `System.node_exit_is_failure`."""
+
+
+class Exit(msgspec.Struct, frozen=True):
+    """A node's process exit that the harness did not cause, with bounds on its time in the history."""
+
+    node: Node
+    ending: ProcessExit
+    earliest_ns: int
+    latest_ns: int
+
+    @property
+    def is_crash(self) -> bool:
+        """Whether the node itself failed, as opposed to its machine or another process ending it."""
+        return self.ending.signal is None and self.ending.code not in _EXTERNAL_EXIT_CAUSES
+
+    @property
+    def crash_signal(self) -> str | None:
+        """The signal, such as SIGSEGV, that the process or the child of its shell got for a bug of its own."""
+        return None if self.ending.is_out_of_memory else CRASH_SIGNALS.get(self.ending.code)
+
+    @property
+    def last_lines(self) -> Sequence[str]:
+        """The last lines that the node had printed, as far as they are known."""
+        return self.ending.last_lines or ((self.ending.words,) if self.ending.words else ())
+
+    def __str__(self) -> str:
+        ending, when = self.ending, f"at about {self.latest_ns / 1e9:.1f} s"
+        if ending.signal is not None:
+            return f"{self.node} was ended by {ending.signal} {when}, which the harness did not send"
+        cause = _EXTERNAL_EXIT_CAUSES.get(ending.code, "although no fault explains that")
+        output = f": {short(ending.words, 500)}" if ending.words else f"; see {self.node}/node.log"
+        return f"{self.node} exited with status {ending.code} {when}, {cause}{output}"
+
+
+class ExitMonitor:
+    """Collects the exits of an environment's nodes in `seen`."""
+
+    def __init__(self, machines: Machines) -> None:
+        self.seen: list[Exit] = []
+        self._machines = machines
+        self._seen_counts: Counter[tuple[Node, int, int]] = Counter()
+        self._last_poll_ns: dict[Node, int] = {}
+
+    async def poll_forever(self) -> None:
+        """Poll every second. Real nodes have their own clocks, so an exit is dated by the poll that sees it."""
+        while True:
+            await self._machines.sleep(_POLL_S)
+            await self.poll()
+
+    async def poll(self) -> None:
+        """Append the exits since the last poll to `seen`."""
+        await self._machines.on_all(self._machines.nodes, self.poll_node)
+
+    async def poll_node(self, node: Node) -> None:
+        machines, began_ns = self._machines, self._machines.now_ns()
+        # Exits are told apart by pid and status, since systemd forgets old ones. All containers have pid 0.
+        counts: Counter[tuple[Node, int, int]] = Counter()
+        for ending in tuple(await machines.unexpected_exits(node)):
+            key = node, ending.pid, ending.code
+            counts[key] += 1
+            if counts[key] > self._seen_counts[key] and ending.words is None and not await machines.is_running(node):
+                ending = ending._replace(words=await machines.last_log_line(node))
+            if counts[key] > self._seen_counts[key]:  # another poll may have added it meanwhile
+                self._seen_counts[key] += 1
+                since_ns = self._last_poll_ns.get(node, 0)
+                self.seen.append(Exit(node, ending, ending.time_ns or since_ns, ending.time_ns or machines.now_ns()))
+        self._last_poll_ns[node] = max(began_ns, self._last_poll_ns.get(node, 0))

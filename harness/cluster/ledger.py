@@ -1,0 +1,135 @@
+"""The record of what faults did to the nodes: when each node was down, and which of its failures are excused.
+
+Faults write it, and the checks read it. So no check needs to know any fault. It is stored in `results.json`, where
+times are in seconds since the start of the run.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+from splitbrain.harness.cluster.exits import ExitMonitor
+from splitbrain.harness.environments.base import Machines, Node
+
+EXITS: Final = "exits"
+LOGS: Final = "log-patterns"
+RECOVERY: Final = "recovery"
+"""The checks from which a fault can excuse a node. Nothing excuses a wrong answer."""
+
+PAUSED: Final = "paused"
+DATA_REPLACED: Final = "its data is replaced"
+
+
+class Downtime(msgspec.Struct):
+    """A period in which no process of the node ran, because it was `killed`, `shut down` or `paused`."""
+
+    node: Node
+    cause: str
+    begin: float
+    end: float = math.inf
+
+
+class Excuse(msgspec.Struct, kw_only=True):
+    """A period in which a failure of the `checks` is not held against the node or, without one, against the cluster.
+
+    It lasts `until` something has happened, and at most as long as the run. Unless it `is_certain`, the failure makes
+    the verdict unknown. `output` is the range of bytes that the node printed meanwhile, without an end if that is the
+    end of the log. `used_by` names the checks that would have failed without it.
+    """
+
+    node: Node | None
+    checks: tuple[str, ...]
+    reason: str
+    until: str
+    begin: float
+    end: float = math.inf
+    is_certain: bool = True
+    output: tuple[int, int | None] = (0, None)
+    used_by: tuple[str, ...] = ()
+
+    def overlaps(self, earliest_ns: int, latest_ns: int) -> bool:
+        return self.begin <= latest_ns / 1e9 and earliest_ns / 1e9 <= self.end
+
+
+def use_excuse(excuses: Iterable[Excuse], check: str) -> Excuse | None:
+    """Return the first of the excuses that applies to the check, if any, and note that it was used."""
+    excuse = next((excuse for excuse in excuses if check in excuse.checks), None)
+    if excuse is not None and check not in excuse.used_by:
+        excuse.used_by += (check,)
+    return excuse
+
+
+class Ledger:
+    """The downtime and the excuses of one run.
+
+    The harness learns of an exit only by polling. It polls at both ends of an excuse, so no exit can be on both sides.
+    """
+
+    def __init__(self, machines: Machines, exits: ExitMonitor) -> None:
+        self.downtime: list[Downtime] = []
+        self.excuses: list[Excuse] = []
+        self._machines, self._exits = machines, exits
+        self._down: dict[Node, Downtime] = {}
+        self._open: list[Excuse] = []
+
+    def note_down(self, node: Node, cause: str) -> None:
+        """Note that the node is known not to run, until `note_up`."""
+        if node not in self._down:
+            self._down[node] = Downtime(node, cause, self._now_s)
+            self.downtime.append(self._down[node])
+
+    def note_up(self, node: Node) -> None:
+        """Note that the node may run from now on."""
+        if (downtime := self._down.pop(node, None)) is not None:
+            downtime.end = self._now_s
+
+    def is_down(self, node: Node) -> bool:
+        return node in self._down
+
+    async def excuse(self, node: Node, checks: Sequence[str], reason: str, until: str, is_certain: bool = True) -> None:
+        """Excuse the node from now on, until `withdraw` is called with the same `until`."""
+        await self._exits.poll_node(node)
+        printed = await self._machines.count_printed_bytes(node)
+        if not any((excuse.node, excuse.reason) == (node, reason) for excuse in self._open):
+            excuse = Excuse(node=node, checks=tuple(checks), reason=reason, until=until, begin=self._now_s)
+            excuse.is_certain, excuse.output = is_certain, (printed, None)
+            self.excuses.append(excuse)
+            self._open.append(excuse)
+
+    async def withdraw(self, node: Node, until: str, delay_s: float = 0) -> bool:
+        """End the node's excuses that last until this, for exits after `delay_s`. Return whether one covers an exit."""
+        if not (ending := [excuse for excuse in self._open if (excuse.node, excuse.until) == (node, until)]):
+            return False
+        self._open = [excuse for excuse in self._open if excuse not in ending]
+        end = self._now_s + delay_s
+        await self._exits.poll_node(node)
+        printed = await self._machines.count_printed_bytes(node)
+        for excuse in ending:
+            excuse.end, excuse.output = end, (excuse.output[0], printed)
+        return any(seen.node == node and seen.latest_ns / 1e9 >= ending[0].begin for seen in self._exits.seen)
+
+    def list_excused(self, check: str) -> list[Node]:
+        """Return the nodes that are certainly excused from the check just now."""
+        certain = {excuse.node for excuse in self._open if excuse.is_certain and check in excuse.checks}
+        return [node for node in self._machines.nodes if node in certain]
+
+    def doubt_recovery(self, reason: str | None, since_ns: int) -> None:
+        """Given a reason, note that even a correct cluster may have failed to serve, from that time until now."""
+        if reason is not None:
+            excuse = Excuse(node=None, checks=(RECOVERY,), reason=reason, until="the reads end", begin=since_ns / 1e9)
+            excuse.end, excuse.is_certain = self._now_s, False
+            self.excuses.append(excuse)
+
+    def close(self) -> None:
+        """End all periods, because the run is over."""
+        periods: list[Downtime | Excuse] = [*self.downtime, *self.excuses]
+        for period in periods:
+            period.end = min(period.end, self._now_s)
+
+    @property
+    def _now_s(self) -> float:
+        return self._machines.now_ns() / 1e9

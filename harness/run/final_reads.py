@@ -1,0 +1,247 @@
+"""Find out whether a cluster has recovered: it is healthy, serves every key, and every node is up and answers."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from itertools import takewhile
+
+import msgspec
+
+from splitbrain.checkers.history import NEMESIS, Event, Key
+from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.harness.checks.coverage import find_last_error
+from splitbrain.harness.checks.exits import ExitPolicy
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.clients.base import is_answer
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.escape import short
+from splitbrain.harness.generator import After, EachProcess, Generator, Template, clients, operations
+from splitbrain.harness.generator.combinators import OnThreads, Step
+from splitbrain.harness.generator.context import PENDING, Context
+from splitbrain.harness.run.driver import Driver, Worker
+from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.systems.base import Problem
+from splitbrain.harness.test import Test
+from splitbrain.harness.workloads.base import Workload
+from splitbrain.harness.workloads.pace import Pace
+
+_MIN_RETRY_INTERVAL_S = 0.1
+"""The minimum time between attempts to read unserved keys. Without it, a cluster that refuses at once is flooded."""
+
+
+async def start_after_expected_exits(cluster: Cluster) -> None:
+    """Start the nodes whose last exit is one that the adapter expects."""
+    if cluster.system.expected_exits and cluster.environment.policy.watches_exits:
+        await cluster.exits.poll()
+        last_exits = {node_exit.node: node_exit for node_exit in cluster.exits.seen}
+        is_expected = ExitPolicy.from_system(cluster.system).is_expected
+        await cluster.on_all([node for node, last in last_exits.items() if is_expected(last)], cluster.start)
+
+
+class FinalReads(msgspec.Struct, frozen=True):
+    """The final operations on the keys that the history has from the index `first_event` on."""
+
+    test: Test
+    cluster: Cluster
+    driver: Driver
+    workers: Sequence[Worker]
+    recorder: HistoryFile
+    workload: Workload
+    pace: Pace
+    first_event: int
+
+    async def check_lasting(self, observations: RunObservations) -> None:
+        """Record which keys the cluster does not serve under its lasting faults, and why it may be right not to."""
+        cluster, began_ns = self.cluster, self._now_ns()
+        await self._poll_exits()
+        lost = await cluster.list_lost(cluster.list_required())
+        deadline_ns = 0 if lost else began_ns + int(self.test.recovery_limit_s * 1e9)
+        observations.unserved_under_lasting_faults = await self.request_all_keys(deadline_ns)
+        observations.lasting_end_ns = self._now_ns()
+        if observations.unserved_under_lasting_faults:
+            lost = await cluster.list_lost(cluster.list_required())
+            doubts = {
+                "all clients may belong to nodes that the lasting fault has cut off; use --concurrency 1n or more": (
+                    2 * self.test.concurrency < len(self.test.nodes)
+                ),
+                "the lasting fault began during a membership change, and may have affected a majority of the members; "
+                "use more nodes": not cluster.members.is_complete,
+                "the lasting fault and the damaged nodes may be a majority": cluster.ledger.list_excused(RECOVERY),
+                f"{', '.join(lost)} had exited, so the lasting fault may have left no majority": lost,
+            }
+            reason = next((reason for reason, applies in doubts.items() if applies), None)
+            cluster.ledger.doubt_recovery(reason or self._describe_client_failure(), began_ns)
+
+    async def check_healed(self, observations: RunObservations, limit_s: float) -> None:
+        """Record whether the healed cluster recovers within `limit_s`.
+
+        Failed operations are retried, since the leader may change at any time. If a node exits meanwhile, all is done
+        again, because its deployment may restart it. The system's own probe comes last, with a fresh `limit_s`.
+        """
+        cluster, began_ns = self.cluster, self._now_ns()
+        end_ns, exited = began_ns + int(limit_s * 1e9), list[Node]()
+        while True:
+            problem = await cluster.wait_healthy(max(end_ns - self._now_ns(), 0) / 1e9)
+            if problem is None and (
+                down := [node for node in exited if not await cluster.environment.is_running(node)]
+            ):
+                problem = await self._describe_exits(down)
+            observations.unrecovered, observations.absent = problem, cluster.damaged.absent
+            exited = await self._read_keys(observations, end_ns, limit_s)
+            if problem is not None or not exited:
+                break
+            if self._now_ns() >= end_ns:
+                observations.unrecovered = await self._describe_exits(exited)
+                break
+            await start_after_expected_exits(cluster)
+        if not (observations.unrecovered or observations.unserved or observations.absent):
+            connections = cluster.environment.admin_connections
+            probe = cluster.system.probe_after_recovery
+            observations.unrecovered = await connections.call_adapter(probe, connections, limit_s)
+        if observations.unrecovered or observations.unserved:
+            await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
+            cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), began_ns)
+
+    async def _read_keys(self, observations: RunObservations, end_ns: int, limit_s: float) -> list[Node]:
+        """Read every key, and at every node. Return the nodes that should have stayed up meanwhile, but did not."""
+        cluster, began_ns, deadline_ns = self.cluster, self._now_ns(), end_ns
+        stranded = self._list_client_nodes() <= {*observations.absent}
+        if (attempts := cluster.environment.policy.min_final_attempts) is not None:
+            # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
+            reserve_ns = int(min(attempts * self.test.operation_timeout_s, limit_s) * 1e9)
+            deadline_ns = 0 if observations.unrecovered else max(0 if stranded else end_ns, began_ns + reserve_ns)
+        await self._poll_exits()
+        exit_count = len(cluster.exits.seen)
+        observations.unserved = await self.request_all_keys(deadline_ns)
+        observations.final_end_ns = self._now_ns()
+        if observations.unrecovered is not None:
+            return []
+        if not observations.unserved and cluster.environment.policy.watches_exits:
+            observations.unrecovered = await self._ask_every_node(observations, began_ns, deadline_ns, exit_count)
+        if observations.unserved or observations.unrecovered:
+            reason = "all clients belong to damaged nodes, which may refuse to work; use --concurrency 1n or more"
+            cluster.ledger.doubt_recovery(reason if stranded else self._describe_client_failure(), began_ns)
+        elif self.test.consistency:
+            reads = EachProcess(operations(Template(FINAL_READ, key) for key in self._list_keys()))
+            await self.driver.drive(clients(After(cluster.system.convergence_s, reads)))
+        return await self._poll_exits(exit_count)
+
+    async def request_all_keys(self, deadline_ns: int) -> Sequence[Key]:
+        """Run the final operations on every key, until the deadline or a node's exit. Return the unserved keys."""
+        recorder, workload, exit_count = self.recorder, self.workload, len(self.cluster.exits.seen)
+        keys, first_index = self._list_keys(), len(recorder.events())
+        unserved: Sequence[Key] = keys
+        while unserved:
+            began_ns = self._now_ns()
+            await self.driver.drive(workload.final_generator(unserved, self.pace))
+            unserved = workload.unserved(keys, recorder.events(first_index))
+            if self._now_ns() >= deadline_ns or (unserved and await self._poll_exits(exit_count)):
+                return workload.starved(keys, recorder.events(first_index))
+            if unserved:
+                await self._pause_since(began_ns)
+        return unserved
+
+    # -- single nodes
+
+    async def _ask_every_node(
+        self, observations: RunObservations, since_ns: int, deadline_ns: int, exit_count: int
+    ) -> Problem | None:
+        """Repeat final operations at the nodes that have answered none. Return the problem if one should, but does not.
+
+        If only the leader may serve, silence is no problem, but it is recorded unless `status` vouches for the node.
+        """
+        cluster, keys, first_index = self.cluster, self._list_keys()[-1:], len(self.recorder.events())
+        shared, nodes = self._list_shared_operations(), self._list_client_nodes().intersection(cluster.list_required())
+        silent = sorted(nodes) if keys and (shared or not cluster.has_status) else []
+        while True:
+            began_ns = self._now_ns()
+            for node in [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]:
+                await self.driver.drive(self._restrict(self.workload.final_generator(keys, self.pace), node))
+            silent = [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]
+            failed = [event for event in self.recorder.events(first_index) if event.f in shared]
+            broken = [node for node in silent if node in cluster.served_ns and node in map(self._find_node, failed)]
+            if not broken or self._now_ns() >= deadline_ns or await self._poll_exits(exit_count):
+                break
+            for thread, worker in enumerate(self.workers):
+                if self.test.nodes[thread % len(self.test.nodes)] in broken:
+                    worker.close()  # the client may be stuck on a connection from before the faults
+            await self._pause_since(began_ns)
+        observations.silent = [] if cluster.has_status or broken else silent
+        if not broken:
+            return None
+        error = short(str(find_last_error([event for event in failed if self._find_node(event) in broken])))
+        message = (
+            f"the clients of {', '.join(broken)} succeeded before the faults, but no longer do; last error: {error}"
+        )
+        return Problem(message, "the clients of a node no longer succeed")
+
+    def _list_shared_operations(self) -> Collection[str]:
+        """Return the operations that every node is known to serve. There are none if only the leader may serve.
+
+        That shows before the faults: some node's clients never succeed, or never with some operation.
+        """
+        earlier = takewhile(lambda event: event.process != NEMESIS, self.recorder.events())
+        outcomes = {(self._find_node(event), event.f, is_answer(event)) for event in earlier if event.type != "invoke"}
+        answered = {(node, f) for node, f, is_answered in outcomes if is_answered}
+        serving = {node for node, _ in answered}
+        if len(serving) < 2 or serving != {node for node, _, _ in outcomes}:
+            return ()
+        common = {f for f, count in Counter(f for _, f in answered).items() if count > 1}
+        return {*common, *self.workload.reads} - {f for node, f, _ in outcomes if (node, f) not in answered}
+
+    def _restrict(self, generator: Generator, node: Node) -> Generator:
+        """Return the generator on the threads of the node's clients."""
+        threads = range(self.test.nodes.index(node), self.test.concurrency, len(self.test.nodes))
+        return OnThreads("clients", threads.__contains__, _WhilePossible(generator))
+
+    def _list_client_nodes(self) -> set[Node]:
+        return {*self.test.nodes[: self.test.concurrency]}
+
+    def _find_node(self, event: Event) -> Node:
+        return self.test.nodes[int(event.process) % self.test.concurrency % len(self.test.nodes)]
+
+    async def _poll_exits(self, count: int = 0) -> list[Node]:
+        """Return the nodes that should run, but have exited after the first `count` exits."""
+        if not self.cluster.environment.policy.watches_exits:
+            return []
+        await self.cluster.exits.poll()
+        exited = {node_exit.node for node_exit in self.cluster.exits.seen[count:]}
+        return [node for node in self.cluster.list_required() if node in exited]
+
+    async def _describe_exits(self, nodes: Sequence[Node]) -> Problem:
+        label = "exited during the final reads, and last printed"
+        return Problem.combine(await self.cluster.describe_last_output(nodes, label))
+
+    # -- helpers
+
+    def _describe_client_failure(self) -> str | None:
+        """Return how a client process has failed, if that is why the latest operation did."""
+        if (pool := self.cluster.system.client_process_pool) is None or pool.last_failure is None:
+            return None
+        return f"the client {pool.last_failure}, but it should have replied, with `info` if the node did not"
+
+    def _list_keys(self) -> list[Key]:
+        return self.workload.keys(self.recorder.events(self.first_event))
+
+    async def _pause_since(self, began_ns: int) -> None:
+        if (early_ns := began_ns + int(_MIN_RETRY_INTERVAL_S * 1e9) - self._now_ns()) > 0:
+            await self.cluster.environment.sleep(early_ns / 1e9)
+
+    def _now_ns(self) -> int:
+        return self.cluster.environment.now_ns()
+
+
+class _WhilePossible(msgspec.Struct, frozen=True):
+    """Runs a generator until it waits for threads that it does not have, as that of a custom workload may."""
+
+    generator: Generator
+
+    def next(self, context: Context) -> Step | None:
+        step = self.generator.next(context)
+        return None if step is None or (step[0] is PENDING and not context.busy) else (step[0], _WhilePossible(step[1]))
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return _WhilePossible(self.generator.update(context, event))
