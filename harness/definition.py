@@ -16,7 +16,7 @@ from splitbrain.harness.clients.cas_objects import TRANSITIONS
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.escape import short
-from splitbrain.harness.explore.plan import apply_profile, follows_from_seed
+from splitbrain.harness.explore.plan import apply_profile, follows_from_seed, require_named
 from splitbrain.harness.explore.profiles import MIX
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
@@ -104,7 +104,8 @@ def define(
     test = _apply_timeout_options(test, test_options)
     test = test if scenario is None else with_scenario(test, scenario)
     test = test if schedule is None else with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
-    return apply_profile(validate_test(test, runs_own_code=True))
+    require_named(test := validate_test(test, runs_own_code=True))
+    return apply_profile(test)
 
 
 def format_command(test: Test, run: str = "RUN") -> str:

@@ -45,8 +45,20 @@ def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
         failovers=min(sum(failovers), MAX_INTEGER) if failovers else None,
         profiles=dict(sorted(profiles.items())),
         points=points,
-        warnings=list_warnings(lacks_failover, has_explored=ELECTIONS in profiles, points=points),
+        warnings=_sum_warnings(rows) | list_warnings(lacks_failover, ELECTIONS in profiles, points),
     )
+
+
+def _sum_warnings(rows: Sequence[Row]) -> dict[str, str]:
+    """Return the first warning on each topic, with the number of runs that have one."""
+    by_topic: dict[str, list[Row]] = {}
+    for row in rows:
+        for topic in row.warnings:
+            by_topic.setdefault(topic, []).append(row)
+    return {
+        topic: f"{group[0].warnings[topic]} ({len(group)} of {len(rows)} runs, such as {group[0].run})"
+        for topic, group in by_topic.items()
+    }
 
 
 def sum_points(rows: Iterable[Row]) -> list[PointRow] | None:

@@ -106,7 +106,7 @@ def check_nemesis(
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
-        advice = _NO_TRIGGER_HINT if "events" in missing else ""
+        advice = _NO_TRIGGER_HINT if any(fault_type(name).is_triggered for name in missing) else ""
         unmatched = [short(str(pattern)) for name, pattern in (patterns or {}).items() if name in missing]
         causes = "".join(f"; no node that could be targeted logged a line that matches `{text}`" for text in unmatched)
         causes += "".join(f"; {name}: {why}" for name, why in find_skip_reasons(events).items() if name in missing)

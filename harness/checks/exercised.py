@@ -1,4 +1,4 @@
-"""What runs exercised: changes of leader and crash points. Warnings say what was missed, and never change a verdict."""
+"""What runs exercised: their requests, changes of leader and crash points. Warnings never change a verdict."""
 
 from __future__ import annotations
 
@@ -8,6 +8,23 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from splitbrain.harness.untrusted import MAX_INTEGER, Count
+
+FAULT, PROFILE, LAYER, POINT = "fault", "profile", "layer", "point"
+
+
+class Request(msgspec.Struct, frozen=True):
+    """Something that was asked of a run: a fault, a profile, a layer, or the retry of a crash point that has failed.
+
+    Either it happened `count` times, as the `evidence` says, or it was `skipped` for that reason. If it `is_required`,
+    a campaign passes its gate only if it happened in some run.
+    """
+
+    kind: str
+    name: str
+    is_required: bool = False
+    count: Count = 0
+    evidence: str = ""
+    skipped: str = ""
 
 
 class PointRow(msgspec.Struct, frozen=True):

@@ -13,39 +13,33 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.bypass import describe_bypass
 from splitbrain.harness.checks.coverage import (
     ErrorShare,
-    check_nemesis,
     check_stats,
     error_shares,
     find_last_error,
     is_timeout_error,
 )
 from splitbrain.harness.checks.crashes import ExitRow, check_exits, exit_rows
-from splitbrain.harness.checks.exercised import PointRow
+from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.exits import find_unexplained_exits
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
-from splitbrain.harness.checks.points import describe_missed_point, list_point_rows, name_point
+from splitbrain.harness.checks.points import list_point_rows, name_point
 from splitbrain.harness.checks.recovery import check_recovery
+from splitbrain.harness.checks.requests import Requests, list_layers
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.definition import format_command
-from splitbrain.harness.environments import ENVIRONMENTS
-from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
-from splitbrain.harness.nemesis.option import format_fault, list_alternatives
-from splitbrain.harness.nemesis.selection import is_skipped, select_layers
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.stored_runs.legacy import Spellings
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import Program
 from splitbrain.harness.test import Test
-
-_ALL_SKIPPED = Check(Verdict.UNKNOWN, "inconclusive: every fault that was requested had to be skipped")
 
 _SAFETY_CHECKS = ("linearizable", "invariants")
 
@@ -59,10 +53,11 @@ class Results(msgspec.Struct, frozen=True):
     `exits` lists the exits of nodes that no fault explains. `rounds` are those of a scenario. `ended_early` is the time
     in the history, in seconds, at which `--fail-fast` saw a violation. For simulated programs, `versions` are those of
     Python and the libraries, and a failure `is_repeatable` if a second run had the same digest. `layers` are those
-    that the faults need and the environment has, even if this machine lacks them. A gate requires their faults.
-    `points` are the crash points of a run with the disk layer. `profile` is that of the seed, with `--nemesis explore`.
+    that the faults need and the environment has, even if this machine lacks them.
+    `points` are the crash points of a run with the disk layer. `profile` is the one of `explore` that it ran.
     `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     `images` has the id of the image of each Compose service, or of each image that the adapter names.
+    `requests` says what was asked and what happened. `downtime` and `excuses` are those of `cluster.ledger`.
     """
 
     verdict: Verdict
@@ -97,6 +92,7 @@ class Results(msgspec.Struct, frozen=True):
     expects_failover: bool = False
     warnings: Mapping[str, str] = {}
     images: Mapping[str, str] | UnsetType = UNSET
+    requests: Sequence[Request] = ()
     downtime: Sequence[Downtime] = ()
     excuses: Sequence[Excuse] = ()
 
@@ -119,6 +115,7 @@ def judge(
     take long.
     """
     faults = _list_faults(events, observations)
+    requests = Requests(test, observations, faults, events)
     on_violation = on_violation if observations.layer_failure is None else lambda: None
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
     cluster_checks = _check_cluster(test, observations, events, exits)
@@ -129,8 +126,9 @@ def judge(
         "linearizable": check_history(test, events, _list_phase_ends(test, observations), on_violation, is_cut_short),
         **_check_traces(test, observations),
         **cluster_checks,
-        "nemesis": _check_requested_faults(test, observations, faults, events),
-        "stats": _check_bypass(test, observations, faults, events) or check_stats(test, events, observations.blocking),
+        "nemesis": requests.check,
+        "stats": _check_bypass(test, observations, requests.faults, events)
+        or check_stats(test, events, observations.blocking),
     }
     checks = name_point(_amend_checks(checks, test, observations, events, exits), faults, observations.rounds)
     verdict = merge(check.verdict for check in checks.values())
@@ -149,8 +147,9 @@ def judge(
         exits=exit_rows(exits, observations.exit_policy),
         downtime=observations.downtime,
         excuses=observations.excuses,
-        skipped=observations.skipped,
-        layers=_list_layers(test),
+        requests=requests.rows,
+        skipped=requests.skipped,
+        layers=list_layers(test),
         leader_changes=leader_changes,
         seed=test.seed,
         version=test.version,
@@ -163,7 +162,7 @@ def judge(
         images=observations.images or UNSET,
         rounds=observations.rounds or UNSET,
         points=UNSET if observations.points is None else list_point_rows(observations.points, faults),
-        profile=test.profile or UNSET,
+        profile=requests.profile or UNSET,
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
     )
 
@@ -187,12 +186,6 @@ def _amend_checks(
     if observations.layer_failure is not None:
         checks = _withdraw_violations(checks, observations.layer_failure)
     return checks | _check_completeness(test, observations, checks)
-
-
-def _list_layers(test: Test) -> list[str]:
-    system = SYSTEMS.find(test.system)
-    layers = select_layers(system, test.clock, test.nemesis)
-    return sorted(layers) if layers and not ENVIRONMENTS[test.environment].why_no_layers(system.service) else []
 
 
 def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]:
@@ -264,25 +257,6 @@ def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dic
         if check.verdict is Verdict.INVALID
     }
     return {**checks, **withdrawn, "nemesis": Check(Verdict.UNKNOWN, f"inconclusive: {layer_failure}")}
-
-
-def _check_requested_faults(
-    test: Test, observations: RunObservations, faults: Sequence[FaultRow], events: Sequence[Event]
-) -> Check:
-    """Return the row that says whether each fault of the test that is possible here took effect."""
-    names = [*{spec.name: None for spec in test.nemesis if not is_skipped(spec.name, observations.skipped)}]
-    if test.profile and test.has_rounds and faults:  # episodes use only some of the faults
-        names = [*{row.fault: None for row in faults}]
-    named = {spec.name for spec in test.nemesis if spec.named}
-    patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
-    if (missed := describe_missed_point(test, faults)) is not None:
-        return Check(Verdict.UNKNOWN, f"inconclusive: {missed}")
-    check = check_nemesis(names, faults, named, patterns, events) if names or not test.nemesis else _ALL_SKIPPED
-    counted = [fault for fault, row in zip(recorded_faults(events), faults, strict=True) if not row.unanswered]
-    for spec in list_alternatives(test.nemesis) if check.verdict is Verdict.VALID else ():
-        if not any(fault.name == spec.name and spec.given.items() <= fault.asked.items() for fault in counted):
-            return Check(Verdict.UNKNOWN, f"inconclusive: no {format_fault(spec.name, spec.given)} took effect")
-    return check
 
 
 def _check_bypass(

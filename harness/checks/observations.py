@@ -15,7 +15,7 @@ from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import Downtime, Excuse
-from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.systems.program import Program
@@ -44,6 +44,10 @@ class RunObservations(msgspec.Struct):
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
     - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
     - `skipped`: the faults that could not be injected here, with the reasons.
+    - `unused`: the faults that act on something that the nodes have never used, with the evidence of that.
+    - `offered`: the capabilities of the environment on a machine that lacks nothing.
+    - `layers`: the layers that the run asked for, each with the reason why the nodes do not have it, or None.
+    - `hits`: how many episodes crashed a node at a point, in all clusters of the run.
     - `interference`: what another process did to the nodes.
     - `downtime`, `excuses`: the ledger of the faults (`cluster.ledger`).
     - `leadership`: the changes of leader; None if the cluster did not form.
@@ -55,6 +59,7 @@ class RunObservations(msgspec.Struct):
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
     - `absent`: the damaged nodes that did not work in the healed cluster.
     - `silent`: the nodes that answered no client in the end, and of which only an open port says that they work.
+    - `has_unconfirmed_members`: whether members have changed only on the adapter's word.
     - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
     - `stray_data`: where a node keeps data that the power failures did not reach.
     - `custom_checks`: the row of each of the adapter's checks.
@@ -73,6 +78,10 @@ class RunObservations(msgspec.Struct):
     lasting_end_ns: int = 0
     final_end_ns: int = 0
     skipped: Mapping[str, str] = {}
+    unused: Mapping[str, str] = {}
+    offered: frozenset[Capability] = frozenset()
+    layers: Mapping[str, str | None] = {}
+    hits: int = 0
     interference: str | None = None
     downtime: Sequence[Downtime] = ()
     excuses: Sequence[Excuse] = ()
@@ -89,6 +98,7 @@ class RunObservations(msgspec.Struct):
     logs: FetchedLogs | None = None
     absent: Collection[Node] = ()
     silent: Sequence[Node] = ()
+    has_unconfirmed_members: bool = False
     layer_failure: str | None = None
     stray_data: str | None = None
     custom_checks: Mapping[str, Check] = {}

@@ -113,6 +113,25 @@ def _draw_stress(test: Test) -> str | None:
     return tuning
 
 
+def require_named(test: Test) -> None:
+    """Raise `UsageError` if no seed of `--nemesis explore` can have a profile or a fault that the user has named."""
+    if not test.explore:
+        return
+    situation, requested = find_situation(test), profiles.list_requested(test.explore)
+    obstacles = {name: profiles.find_obstacle(name, situation) for name in requested}
+    for name in test.explore.profiles:
+        reasons = [obstacle for profile, obstacle in obstacles.items() if profiles.is_listed(profile, [name])]
+        if all(reasons):
+            raise UsageError(f"--nemesis explore:{name}: not possible: {next(iter(reasons), 'it is also excluded')}")
+    possible = [name for name in requested if not obstacles[name] and name != profiles.LOAD]
+    usable = {fault for name in possible for fault in profiles.list_episode_faults(name)}
+    for spec in test.nemesis if profiles.MIX not in possible else ():
+        if spec.named and (spec.name not in usable or spec.lasting):
+            raise UsageError(
+                f"--nemesis {spec.name}: none of these profiles injects it; add the profile {profiles.MIX}"
+            )
+
+
 def follows_from_seed(test: Test) -> bool:
     """Return whether its options and seed draw the test again. Not so if it was recorded with other profiles."""
     return apply_profile(test.as_requested) == test

@@ -81,7 +81,7 @@ def find_obstacle(profile: str, situation: Situation) -> str | None:
         return "it needs more than one node"
     if profile in (ELECTIONS, MAJORITY) and not situation.can_fail_over:
         return "it needs three nodes" if situation.has_failover else "the system has no failover"
-    for alternatives in _list_needs(profile):
+    for alternatives in list_needs(profile):
         if not situation.select(*alternatives):
             return f"it needs the fault {' or '.join(alternatives)}"
     return "every fault is excluded" if profile == MIX and not situation.faults else None
@@ -97,7 +97,7 @@ def describe_impossible(names: Sequence[str], situation: Situation) -> dict[str,
     return {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
 
 
-def _list_needs(profile: str) -> Iterator[Sequence[str]]:
+def list_needs(profile: str) -> Iterator[Sequence[str]]:
     """Yield groups of faults. The profile needs one of each."""
     if profile in POINT_PROFILES:
         yield from ((name,) for name in CRASHING_FAULTS)
@@ -122,10 +122,11 @@ def list_excluded_faults(names: Collection[str], custom: Collection[str] = ()) -
 def list_requested(exploration: Exploration) -> list[str]:
     """Return the profiles that the user asks for."""
     wanted = exploration.profiles or PROFILES
-    return [name for name in PROFILES if _is_listed(name, wanted) and not _is_listed(name, exploration.excluded)]
+    return [name for name in PROFILES if is_listed(name, wanted) and not is_listed(name, exploration.excluded)]
 
 
-def _is_listed(profile: str, names: Collection[str]) -> bool:
+def is_listed(profile: str, names: Collection[str]) -> bool:
+    """Return whether the names include the profile, or its group."""
     return profile in names or (profile in POINT_PROFILES and POINTS in names)
 
 

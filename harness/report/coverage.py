@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from splitbrain.harness.checks.exercised import PointRow, rank_points
+from splitbrain.harness.cluster.ledger import Excuse
 from splitbrain.harness.escape import short
 from splitbrain.harness.report.html import Table
 
@@ -14,8 +15,10 @@ if TYPE_CHECKING:
 
 _MAX_TABLE_ROWS = 300
 _MAX_PROFILES = 20
-_MAX_WARNINGS = 5
+_MAX_EXCUSES = 10
+_MAX_WARNINGS = 100
 _MAX_TEXT_LENGTH = 300
+_MAX_WARNING_LENGTH = 800
 
 Fact = tuple[str, str]
 """A label and its text. Neither is escaped."""
@@ -30,7 +33,7 @@ def describe_coverage(
         facts.append(("leader changes", str(failovers)))
     if points is not None:
         facts.append(("crash points", f"{len(points)} seen, {sum(row.hit > 0 for row in points)} hit"))
-    return facts + [("warning", short(text, _MAX_TEXT_LENGTH)) for text in list(warnings.values())[:_MAX_WARNINGS]]
+    return facts + [("warning", short(text, _MAX_WARNING_LENGTH)) for text in list(warnings.values())[:_MAX_WARNINGS]]
 
 
 def describe_campaign_coverage(systems: Mapping[str, SystemCoverage]) -> list[Fact]:
@@ -71,3 +74,22 @@ def build_point_tables(systems: Mapping[str, SystemCoverage]) -> list[Table]:
         for system, coverage in systems.items()
         if coverage.points
     ]
+
+
+def describe_excuses(excuses: Sequence[Excuse]) -> list[Fact]:
+    """Return a fact for each excuse without which a check would have failed."""
+    return [
+        ("excused", f"{node} from {checks} ({begin} to {end}): {reason}")
+        for begin, end, node, checks, reason, _ in build_excuse_table(excuses).rows[:_MAX_EXCUSES]
+    ]
+
+
+def build_excuse_table(excuses: Sequence[Excuse]) -> Table:
+    """Return the table of the excuses without which a check would have failed."""
+    rows = [
+        (f"{excuse.begin:.1f} s", f"{excuse.end:.1f} s", *(short(text, _MAX_TEXT_LENGTH) for text in texts))
+        for excuse in excuses
+        if excuse.used_by
+        for texts in [(excuse.node or "the cluster", ", ".join(excuse.used_by), excuse.reason, excuse.until)]
+    ]
+    return Table("Excuses", ("from", "to", "node", "excused from", "because", "until"), rows[:_MAX_TABLE_ROWS])

@@ -10,7 +10,7 @@ from splitbrain.checkers.models import name_promise
 from splitbrain.harness.campaign.coverage import sum_points
 from splitbrain.harness.escape import terminal
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
-from splitbrain.harness.report.coverage import describe_coverage, format_lines
+from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.text import check_lines, render_error_lines
 from splitbrain.harness.store import HISTORY
@@ -74,8 +74,9 @@ def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
 
 
 def _render_coverage(row: Row, results: SavedResults | None) -> list[str]:
-    points, warnings = (results.points, results.warnings) if results else (sum_points([row]), {})
-    return format_lines(describe_coverage(row.profile, row.failovers, points, warnings))
+    points, warnings = (results.points, results.warnings) if results else (sum_points([row]), row.warnings)
+    excuses = describe_excuses(results.excuses if results else ())
+    return format_lines([*excuses, *describe_coverage(row.profile, row.failovers, points, warnings)])
 
 
 def _render_fault(fault: FaultRow) -> list[str]:

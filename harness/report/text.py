@@ -20,7 +20,7 @@ from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.replay.command import list_confirmations, replay_command, user_code_flags
-from splitbrain.harness.report.coverage import describe_coverage, format_lines
+from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PAGE
@@ -225,7 +225,7 @@ def _render_counts(results: Results) -> list[str]:
         *_render_rounds(results.rounds or ()),
         *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
         *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
-        *format_lines(coverage),
+        *format_lines([*describe_excuses(results.excuses), *coverage]),
     ]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.exercised import list_warnings
+from splitbrain.harness.checks.exercised import PROFILE, list_warnings
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.explore.profiles import ELECTIONS, MIX
@@ -24,10 +24,10 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     failovers = observations.leadership.failovers
     has_failover = system.has_leader and system.has_failover_with(test.settings())
     expects_failover = has_failover and len(test.nodes) >= _MIN_NODES_FOR_FAILOVER
-    is_aimed = bool(test.nemesis) and results.profile in (UNSET, ELECTIONS, MIX)
+    is_aimed = bool(test.nemesis) and test.profile in (None, ELECTIONS, MIX)
     warnings = list_warnings(
         lacks_failover=expects_failover and is_aimed and not failovers,
-        has_explored=results.profile is not UNSET,
+        has_explored=test.profile is not None,
         points=None if results.points is UNSET else results.points,
     )
     if late := _list_nodes(results, KILLED_AFTER_S):
@@ -36,6 +36,13 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     if refused := sorted({*observations.absent, *(replaced := _list_nodes(results, REPLACED))}):
         nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
         warnings["damage"] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
+    if observations.silent and results.faults:
+        nodes, advice = ", ".join(observations.silent), "define `status` to tell a follower from a broken node"
+        warnings["silent"] = f"no client of {nodes} succeeded after the faults, so recovery is not confirmed; {advice}"
+    if observations.has_unconfirmed_members:
+        warnings["members"] = "no change of membership was confirmed; let the leader's `status` report `members`"
+    if reason := results.skipped.get(f"{PROFILE} {test.profile}"):
+        warnings[f"{PROFILE} {test.profile}"] = f"the profile {test.profile} was not tested: {reason}"
     is_cut_short = observations.failure is not None or observations.ended_early_ns is not None
     return replace(
         results,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import Episodes
 from splitbrain.harness.explore.memory import Memory
@@ -47,7 +48,11 @@ class ExploredRounds:
             return f"no episode reached a point; in the last, {self._misses[-1]}"
         no_points = await cluster.describe_missing_points() if self._profile in profiles.POINT_PROFILES else None
         self._situation = replace(self._situation, faults=[fault.fault.name for fault in faults], no_points=no_points)
-        return profiles.find_obstacle(self._profile, self._situation)
+        obstacle = profiles.find_obstacle(self._profile, self._situation)
+        cause = (
+            (await cluster.environment.find_obstacles()).get(Capability.DISK) if obstacle and not no_points else None
+        )
+        return f"{obstacle}: {cause}" if cause else obstacle
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         self._aim = aim = self._choose_aim() if self._profile in profiles.POINT_PROFILES else None

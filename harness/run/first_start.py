@@ -42,6 +42,7 @@ def run_first_starts(
         points = sum_point_rows([*points, *(results.points or ())])
         if control is None:
             control, deadline_ns = session.observations, now_ns() + int(test.time_limit_s * 1e9)
+        control.hits = session.observations.hits
         misses = 0 if results.faults or not number else misses + 1
         if results.faults:
             is_over = results.verdict is not Verdict.VALID or now_ns() >= deadline_ns or not _has_hit(results)

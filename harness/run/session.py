@@ -39,7 +39,7 @@ from splitbrain.harness.generator import (
 from splitbrain.harness.generator.context import Thread
 from splitbrain.harness.generator.explicit import ScheduledOperation, scheduled_generator
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
-from splitbrain.harness.nemesis import explicit_schedule, random_schedule
+from splitbrain.harness.nemesis import explicit_schedule, fault_type, random_schedule
 from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.clock import ClockFault
 from splitbrain.harness.nemesis.faults.custom import CustomFault, stop_abandoned_faults
@@ -117,6 +117,7 @@ class Session:
             traces=directory.path if system.has_raft_traces else None,
             fatal_log_patterns=system.fatal_log_patterns,
             system_version=self._version.declared,
+            offered=type(environment).capabilities,
             downtime=self.cluster.ledger.downtime,
             excuses=self.cluster.ledger.excuses,
             custom_checks={
@@ -192,15 +193,9 @@ class Session:
 
     async def _test_cluster(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
         """Run the phases from the main phase to the custom checks. If rounds are not possible, faults are random."""
-        if (source := self._source) is not None:
-            if (obstacle := await source.find_obstacle(self.cluster, faults)) is None:
-                await self._play_rounds(source, driver, injector, faults)
-                if (
-                    not (obstacle := await source.find_obstacle(self.cluster, faults))
-                    or not self._workload.is_repeatable
-                ):
-                    return
-                self._begin_next_round()
+        if self._source is not None:
+            if (obstacle := await self._try_rounds(self._source, driver, injector, faults)) is None:
+                return
             self.observations.skipped = {**self.observations.skipped, f"profile {self.test.profile}": obstacle}
             # A system need not survive the other kinds of disk faults.
             faults = [fault for fault in faults if fault.fault is not DiskFault]
@@ -343,7 +338,10 @@ class Session:
         """
         try:
             retraction = await self._close_client_processes()
-            self.observations.layer_failure = await self.environment.find_layer_failure(needs_disk=True) or retraction
+            self.observations.layer_failure = (
+                await self.environment.find_layer_failure(needs_disk=self.test.names_fault(DiskFault.name))
+                or retraction
+            )
             self.observations.images = self.environment.images
             await stop_abandoned_faults(self.cluster)
             await self._fetch_logs()
@@ -357,6 +355,19 @@ class Session:
                 self.undo_log.close(is_clean)
 
     # -- rounds
+
+    async def _try_rounds(
+        self, source: RoundSource, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
+    ) -> str | None:
+        """Play the rounds, or return why random faults must replace them. Raises `UsageError` if the user named them."""
+        if (obstacle := await source.find_obstacle(self.cluster, faults)) is None:
+            await self._play_rounds(source, driver, injector, faults)
+            if not self._workload.is_repeatable or not (obstacle := await source.find_obstacle(self.cluster, faults)):
+                return None
+            self._begin_next_round()
+        elif self.test.names_profile:
+            raise UsageError(f"--nemesis explore:{self.test.profile}: not possible: {obstacle}")
+        return obstacle
 
     async def _play_rounds(
         self, source: RoundSource, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
@@ -390,6 +401,7 @@ class Session:
         """Choose the steps of the first start, and have the environment hold a node for them."""
         # Some systems answer only once `form` has run, which must not be interrupted.
         script = source.choose_script(self.cluster, patience_s=round(2 + 2 * (control.began_ns or 0) / 1e9, 1))
+        self.observations.hits = control.hits
         self._first_script, step = msgspec.structs.replace(script, is_watched=True), find_first_start(script.steps)
         assert step is not None
         roles = assign_roles(self.test.nodes, has_leader=False)
@@ -438,6 +450,7 @@ class Session:
         steps = tuple(map(str, played.steps)) if source.records_steps else ()
         added = Round(timing.begin, self.environment.now_ns() / 1e9, timing.nodes, played.problem, steps)
         self.observations.rounds = [*self.observations.rounds, added]
+        self.observations.hits += played.point is not None
 
     def _begin_next_round(self) -> None:
         """Choose keys that no earlier round has used, and allow custom faults again."""
@@ -547,8 +560,10 @@ class Session:
     async def _collect_observations(self) -> None:
         """Close the clients, and record node exits, the stall limit, and the client methods that blocked."""
         await self._collect_exits()
+        self.observations.has_unconfirmed_members = self.cluster.members.is_unconfirmed
         if (points := self.environment.points) is not None:
             self.observations.points = await points.count(self.test.nodes)
+        self.observations.unused = await self.environment.find_unused()
         self.observations.stray_data = await self.environment.describe_stray_data()
         self.cluster.ledger.doubt_recovery(self.cluster.members.find_obstacle(), since_ns=0)
         if obstacle := await self.environment.find_recovery_obstacle(max(self.cluster.served_ns.values(), default=0)):
@@ -633,6 +648,8 @@ class Session:
         test = msgspec.structs.replace(self.test, nemesis=self._fault_specs)
         faults, skipped = select_run_faults(test, self.system, environment.name, environment.capabilities, obstacles)
         self.observations.skipped = {**skipped, **list_unexplored(self.test)}
+        wanted = self.test.select_layers(self.system) | ({DiskFault.name} if self.test.needs_points else set())
+        self.observations.layers = {name: obstacles.get(fault_type(name).capability) for name in sorted(wanted)}
         if self.test.names_points and (reason := await self.cluster.describe_missing_points()):
             raise UsageError(f"crash points are not possible: {reason}")
         return faults

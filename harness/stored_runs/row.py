@@ -10,6 +10,7 @@ import msgspec
 
 from splitbrain.checkers.metrics import Statistics
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.exercised import Request
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.legacy import Spellings
@@ -86,6 +87,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `layers` names the faults for which the run asked for a layer, whether or not its machine could provide one.
     - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     - `points` is None without the disk layer, and `profile` without `--nemesis explore`.
+    - `requests` are those that happened or are required. It is None for runs of earlier releases, or without results.
     - `keeps` says which files remain after pruning: `all`, `results` or `row`.
     - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
     """
@@ -121,6 +123,13 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     expects_failover: bool = False
     profile: Word | None = None
     points: PointCounts | None = None
+    requests: Sequence[Request] | None = None
+    warnings: Mapping[str, str] = {}
+
+    @property
+    def cites_log(self) -> bool:
+        """Whether a warning sends the reader to the log of a node."""
+        return any("/node.log" in text for text in self.warnings.values())
 
     @property
     def failures(self) -> Sequence[Signature | None]:

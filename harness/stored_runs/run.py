@@ -18,7 +18,8 @@ from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted
-from splitbrain.harness.checks.exercised import PointRow
+from splitbrain.harness.checks.exercised import PointRow, Request
+from splitbrain.harness.cluster.ledger import Excuse
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.nodes.runtime import Origin
@@ -99,6 +100,9 @@ class SavedResults(msgspec.Struct, frozen=True):
     profile: Word | None = None
     points: Sequence[PointRow] | None = None
     warnings: Mapping[str, str] = {}
+    requests: Sequence[Request] | None = None
+    """None in the results of earlier releases."""
+    excuses: Sequence[Excuse] = ()
 
     @property
     def contradiction(self) -> str | None:

@@ -178,6 +178,13 @@ def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
         "expects_failover": results.expects_failover,
         "profile": results.profile,
         "points": None if results.points is None else points,
+        "requests": results.requests
+        and [
+            msgspec.structs.replace(request, evidence="")
+            for request in results.requests
+            if request.count or request.is_required
+        ],
+        "warnings": results.warnings,
     }
 
 

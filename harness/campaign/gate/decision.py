@@ -7,7 +7,7 @@ passes only if every check is `valid`. This module does no I/O.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -15,23 +15,16 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.campaign.coverage import measure_coverage
 from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, AcceptedFailure, Baseline
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
+from splitbrain.harness.campaign.gate.legacy import count_required_faults
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
-from splitbrain.harness.checks.exercised import is_rename_or_deletion
-from splitbrain.harness.environments import ENVIRONMENTS
-from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.errors import UsageError
+from splitbrain.harness.checks.exercised import FAULT, POINT, PROFILE, Request, is_rename_or_deletion
 from splitbrain.harness.escape import short
-from splitbrain.harness.explore.profiles import LOAD, MIX
+from splitbrain.harness.explore.profiles import LOAD
 from splitbrain.harness.failure_rate import runs_needed, upper_bound
-from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.nemesis.option import DEFAULT, NONE, is_exploring, parse_nemesis
-from splitbrain.harness.nemesis.selection import missing_capabilities, select_layers
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
-from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.base import System
 
 
 class PlannedRuns(msgspec.Struct, frozen=True):
@@ -138,31 +131,6 @@ def evaluate_gate(
         unused=unused,
         notices=[notice] if partial else [],
     )
-
-
-def list_required_faults(cell: Cell, layers: Collection[str] = ()) -> Sequence[str]:
-    """Return the faults that the runs of a cell must cover: the named ones, and for `all` those the environment
-    supports.
-
-    Faults that are impossible for the system or for a single node are not required. A fault that is unavailable only on
-    a particular machine is still required. `layers` are those that the runs recorded: only they know the adapter.
-    With `explore`, only the named faults are required.
-    """
-    available = ENVIRONMENTS[cell.env].capabilities if cell.env in ENVIRONMENTS else frozenset(Capability)
-    system = SYSTEMS.get(cell.system, System)  # never imports user code
-    try:
-        specs = parse_nemesis(cell.nemesis or NONE, interval_s=1.0, custom=None)
-    except UsageError:  # the row does not come from a validated plan
-        return []
-    if cell.nemesis != DEFAULT:  # that list asks for a layer only if the user wrote it
-        layers = {*layers, *select_layers(system, cell.clock, specs)}
-    lacks = missing_capabilities(system, cell.clock, layers)
-    specs = tuple(spec for spec in specs if cell.nodes != 1 or not fault_type(spec.name).needs_peers)
-    specs = tuple(spec for spec in specs if spec.named or not is_exploring(cell.nemesis))
-    # a trigger may never fire
-    specs = tuple(spec for spec in specs if spec.named or not fault_type(spec.name).is_triggered)
-    needs = {spec.name: frozenset(fault_type(spec.name).capabilities().values()) - lacks for spec in specs}
-    return [spec.name for spec in specs if needs[spec.name] and (spec.named or available & needs[spec.name])]
 
 
 def join_truncated(messages: Sequence[str], limit: int = 5) -> str:
@@ -313,7 +281,7 @@ def _check_coverage(rows: Sequence[Row], required: Coverage) -> list[Finding]:
 
     Faults are counted per cell, and everything else over the whole campaign.
     """
-    findings = [_check_faults(rows, required.faults)] if required.faults else []
+    findings = [*([_check_faults(rows, required.faults)] if required.faults else []), *_check_requests(rows)]
     elections = sum((row.failovers or 0) if row.leader_changes is None else row.leader_changes for row in rows)
     points = [point for system in measure_coverage(rows).values() for point in system.points or ()]
     renames = sum(is_rename_or_deletion(row.point) for row in points)
@@ -347,24 +315,58 @@ def _check_faults(rows: Sequence[Row], minimum: int) -> Finding:
     if missing:
         reason = f"fewer than {minimum} proven faults: {'; '.join(missing[:5])}"
         return Finding("coverage of faults", Verdict.UNKNOWN, reason)
-    explores = any(is_exploring(cell.nemesis) for cell in by_cell)
+    explores = any(row.profile for row in rows)
     scope = "in every cell whose profiles had faults" if explores else "of each kind in every cell"
     return Finding("coverage of faults", Verdict.VALID, f"at least {minimum} {scope}")
 
 
 def _count_required_faults(cell: Cell, rows: Sequence[Row]) -> dict[str, int]:
-    """Return the number of proven faults of each kind that the runs of a cell must cover.
+    """Return the number of proven faults of each type that the runs of a cell require.
 
-    With `explore`, the seed decides which kinds a run has, so they are counted together. The faults that are named
-    beside it take place only in the profile `mix`, and none do in `load`.
+    With `explore`, the seed decides which types a run has, so they are also counted together.
     """
-    kinds = list_required_faults(cell, {layer for row in rows for layer in row.layers})
-    counts = {kind: sum(row.faults.get(kind, 0) for row in rows) for kind in kinds}
-    if not is_exploring(cell.nemesis):
-        return counts
-    profiles = {row.profile for row in rows}
-    required = {} if profiles == {LOAD} else {"any fault": sum(sum(row.faults.values()) for row in rows)}
-    return required | (counts if MIX in profiles else {})
+    if all(row.requests is None for row in rows):
+        return count_required_faults(cell, rows)
+    faults = [request for row in rows for request in row.requests or () if request.kind == FAULT]
+    types = dict.fromkeys(request.name.partition(":")[0] for request in faults if request.is_required)
+    counts = {name: sum(row.faults.get(name, 0) for row in rows) for name in types}
+    counts |= {request.name: 0 for request in _list_unmet(faults)}  # the type does not stand in for one of its items
+    has_explored = any(row.profile not in (None, LOAD) for row in rows)
+    return counts | ({"any fault": sum(request.count for request in faults)} if has_explored else {})
+
+
+def _check_requests(rows: Sequence[Row]) -> list[Finding]:
+    """Return an unknown finding each if a named profile never ran, and if a point that failed was never retried.
+
+    The cells of a system share their memory of points, so one retry will do for all.
+    """
+    groups: dict[tuple[str, object], list[Request]] = {}
+    for row in rows:
+        for request in row.requests or ():
+            groups.setdefault((request.kind, row.cell.system if request.kind == POINT else row.cell), []).append(
+                request
+            )
+    findings = []
+    for kind, verb in ((PROFILE, "no run tested"), (POINT, "no run retried")):
+        unmet = [
+            f"{verb} {request.name} in {scope} ({request.skipped})"
+            for (group_kind, scope), requests in groups.items()
+            if group_kind == kind
+            for request in _list_unmet(requests)
+        ]
+        if unmet:
+            findings.append(
+                Finding(f"coverage of {kind}s", Verdict.UNKNOWN, "; ".join(short(text, 500) for text in unmet[:5]))
+            )
+    return findings
+
+
+def _list_unmet(requests: Sequence[Request]) -> list[Request]:
+    """Return one request for each name that is required, but that never happened."""
+    met = {request.name for request in requests if request.count}
+    return [
+        *{request.name: request for request in requests if request.is_required and request.name not in met}.values()
+    ]
 
 
 def _check_threshold(threshold: Threshold, rows: Sequence[Row]) -> Finding:

@@ -22,7 +22,7 @@ from splitbrain.checkers.models import claims_linearizability, name_promise
 from splitbrain.checkers.models.replies.normalize import normalize_history
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
-from splitbrain.harness.checks.exercised import PointRow
+from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.logs import find_cited_line
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
@@ -30,7 +30,7 @@ from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.options import describe_system
 from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.replay.timeline import read_fault_rows, timeline, violation_s
-from splitbrain.harness.report.coverage import build_point_table, describe_coverage, format_notes
+from splitbrain.harness.report.coverage import build_excuse_table, build_point_table, describe_coverage, format_notes
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.html import Table
 from splitbrain.harness.report.page import shrunk_run
@@ -196,6 +196,7 @@ def _load_results_from_row(directory: Path) -> SavedResults | None:
         leader_changes=row.leader_changes,
         failovers=row.failovers,
         profile=row.profile,
+        warnings=row.warnings,
         points=None if row.points is None else [PointRow(point, *counts) for point, counts in row.points.items()],
         seed=row.seed,
         version=row.version,
@@ -422,7 +423,7 @@ def _render_check(
 
 
 def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], promise: str) -> list[Table]:
-    """Return the tables of checks, faults, lost files and crash points; none for a run without results."""
+    """Return the tables of checks, faults, excuses, skips, lost files and crash points; none without results."""
     if results is None:
         return []
     checks = [(label_check(name, promise), check.verdict, check.reason) for name, check in results.checks.items()]
@@ -433,9 +434,21 @@ def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], p
     return [
         Table("Checks", ("check", "verdict", "reason"), checks),
         Table("Faults", ("from", "to", "fault", "target", "evidence"), rows),
+        build_excuse_table(results.excuses),
+        _build_skip_table(results.requests or ()),
         _build_loss_table(results.fault_rows),
         build_point_table(results.points),
     ]
+
+
+def _build_skip_table(requests: Sequence[Request]) -> Table:
+    """Return the table of what was asked of the run, but did not happen. Each reason appears once."""
+    groups: dict[tuple[str, str], list[str]] = {}
+    for request in requests:
+        if not request.count:
+            groups.setdefault((request.kind, request.skipped), []).append(request.name)
+    rows = [(short(kind), short(", ".join(names), 300), short(why, 300)) for (kind, why), names in groups.items()]
+    return Table("Skipped", ("kind", "name", "reason"), rows[:_MAX_LOSS_ROWS])
 
 
 def _build_loss_table(faults: Sequence[FaultRow]) -> Table:

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain import System
 from splitbrain.harness.campaign.create import validate_cells
-from splitbrain.harness.campaign.gate.decision import list_required_faults
+from splitbrain.harness.campaign.gate.legacy import list_required_faults
 from splitbrain.harness.definition import define
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local.environment import LocalEnvironment

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from splitbrain.harness.campaign.gate.decision import list_required_faults
+from splitbrain.harness.campaign.gate.legacy import list_required_faults
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.load import load_plan, parse_seeds
 from splitbrain.harness.campaign.plan.schema import Plan
