@@ -52,7 +52,7 @@ class Memory:
     def open(self) -> Iterator[Sweep]:
         """Yield the sweep, and save it afterwards. Other runs wait meanwhile.
 
-        No verdict depends on the file. If it cannot be used, the run says so and continues with what it knows.
+        If the file cannot be used, the run says so and continues with what it knows.
         """
         with ExitStack() as stack:
             with self._tolerate_errors():
@@ -61,6 +61,13 @@ class Memory:
             with self._tolerate_errors():
                 if self._is_usable:
                     save(self._path, self._sweep)
+
+    def read(self) -> Sweep:
+        """Return the sweep. Unlike `open`, this creates no file."""
+        if os.path.lexists(self._path):
+            with ExitStack() as stack, self._tolerate_errors():
+                self._load(stack)
+        return self._sweep
 
     def _load(self, stack: ExitStack) -> None:
         import fcntl  # only real nodes have points, and they need Linux

@@ -13,6 +13,7 @@ from random import Random
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from splitbrain.harness.environments.points import format_exact_pattern
 from splitbrain.harness.untrusted import Count, Integer
@@ -34,6 +35,9 @@ _LAST_RANK = 3
 _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
 
+_PASSES_TO_FORGET = 3
+"""A bug may not show every time, and an episode may miss its point."""
+
 _FAILURES_PER_RANK = 3
 """A kind of crash that has failed at this many points probably fails anywhere, and loses a rank."""
 
@@ -48,13 +52,22 @@ class Aim(Struct, frozen=True):
 
 
 class Failure(Struct, frozen=True):
-    """A crash after which the run with that seed failed."""
+    """A crash after which the run with that seed failed, last in that `campaign`.
+
+    A run with stress settings may reach points that others cannot. `passes` counts the retries that have not failed.
+    """
 
     profile: str
     point: PointName
     crash: Crash
     seed: Integer
     draw: Integer
+    campaign: str | None = None
+    is_stressed: bool = False
+    passes: Count = 0
+
+    def __str__(self) -> str:
+        return f"{self.crash} at `{self.point}` in {self.profile}"
 
     @property
     def aim(self) -> Aim:
@@ -114,10 +127,10 @@ class Sweep(Struct):
         self.reachable[activity] = sorted(passed)
 
     def note_outcome(self, crash: Failure, has_failed: bool) -> None:
-        """Remember that the run failed after this crash, or forget an earlier failure that has not recurred."""
-        same = crash.profile, crash.point, crash.crash
-        others = [other for other in self.failures if (other.profile, other.point, other.crash) != same]
-        self.failures = [*others, crash] if has_failed else others
+        """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""
+        earlier = [replace(other, passes=other.passes + 1) for other in self.failures if str(other) == str(crash)]
+        kept = [crash] if has_failed else [other for other in earlier if other.passes < _PASSES_TO_FORGET]
+        self.failures = [*(other for other in self.failures if str(other) != str(crash)), *kept]
 
     def merge(self, other: Sweep) -> None:
         """Add what a copy of this sweep has learned elsewhere. Both have the hits from before the copy."""

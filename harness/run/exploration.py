@@ -2,43 +2,60 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.checks.exercised import POINT, Request
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import Episodes
-from splitbrain.harness.explore.memory import Memory
+from splitbrain.harness.explore.memory import Memory, name_subject
 from splitbrain.harness.explore.plan import find_situation
-from splitbrain.harness.explore.sweep import CRASHES, KILL, Aim, Failure
+from splitbrain.harness.explore.sweep import CRASHES, KILL, Aim, Crash, Failure
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import parse_scenario
 from splitbrain.harness.nemesis.selection import RecurringFault
-from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds, needs_another_round
+from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
+from splitbrain.harness.store import RunDirectory, Say
+from splitbrain.harness.stored_runs.files import load_assignment
+from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
+from splitbrain.harness.untrusted import BadRecord
 
 
 class ExploredRounds:
-    """See `RoundSource`. One instance serves all clusters of a run that crashes first starts."""
+    """See `RoundSource`. One instance serves all clusters of a run that crashes first starts.
+
+    The first episodes retry the points that have failed: in a campaign all that it has not seen fail, and otherwise
+    those that this seed found. Later ones avoid the points that still fail, so that these do not hide other bugs.
+    """
 
     records_steps = True
 
-    def __init__(self, test: Test, memory: Memory) -> None:
+    def __init__(self, test: Test, system: System, directory: RunDirectory, say: Say) -> None:
         assert test.profile is not None
-        self._test, self._profile, self._memory = test, test.profile, memory
+        asked = test.as_requested
+        subject = name_subject(system.name, len(asked.nodes), asked.workload, asked.mutant, asked.tuning)
+        self._test, self._profile, self._memory = test, test.profile, Memory(directory.store, subject, say)
+        self._campaign, self._is_stressed = _find_campaign(directory), test.tuning != asked.tuning
         self.fault_specs = test.nemesis
         self.random = Random(f"{test.seed}/scenario")
         self._situation = find_situation(test)
         """Once the nodes are set up, it lacks the faults that are not possible on them."""
         self._aim: Aim | None = None
-        self._may_retry = True
-        """Whether this seed has yet to aim at the point at which it failed in an earlier run."""
+        self._retry: Failure | None = None
+        """The failure at which the current episode aims."""
+        self._retried: list[str] = []
+        self._warnings: dict[str, str] = {}
+        self._has_time = True
         self._hits = 0
         self._misses: list[str | None] = []
         """The problem of each episode since the last that reached a point."""
@@ -61,13 +78,22 @@ class ExploredRounds:
         return Script(parse_scenario(episodes.draw(self._profile, aim)), aim.skipped if aim else ())
 
     def _choose_aim(self) -> Aim:
-        crashes = [crash for crash in CRASHES if crash == KILL or crash in self._power_failures]
-        may_retry, self._may_retry = self._may_retry, False
         with self._memory.open() as sweep:
-            for failure in sweep.failures if may_retry else ():
-                if (failure.profile, failure.seed) == (self._profile, self._test.seed) and failure.crash in crashes:
-                    return failure.aim
-            return sweep.choose(self._profile, self._activity, crashes, self.random)
+            due = [failure for failure in sweep.failures if self._is_due(failure) and failure.profile == self._profile]
+            retries = (failure for failure in due if self._has_time and self._is_stressed >= failure.is_stressed)
+            if (retry := next(retries, None)) is not None:
+                self._retry = retry
+                return retry.aim
+            self._retry = None
+            avoided = [failure for failure in sweep.failures if self._campaign in (None, failure.campaign)]
+            for failure in avoided:
+                self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
+            return replace(sweep, failures=avoided).choose(self._profile, self._activity, self._crashes, self.random)
+
+    def _is_due(self, failure: Failure) -> bool:
+        """Return whether the failure has yet to be retried."""
+        is_new = failure.seed == self._test.seed if self._campaign is None else failure.campaign != self._campaign
+        return is_new and failure.crash in self._crashes
 
     def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
         return replace(next(fault for fault in faults if fault.fault.name == spec.name), given=spec.given)
@@ -75,20 +101,50 @@ class ExploredRounds:
     def note_outcome(self, played: Played, has_failed: bool) -> None:
         if (aim := self._aim) is None:
             return
-        self._hits += played.point is not None
-        self._misses = [] if played.point or has_failed else [*self._misses, played.problem]
+        if played.point is not None:
+            self._hits, self._misses = self._hits + 1, []
+        elif self._retry is None and not has_failed:
+            self._misses.append(played.problem)
         with self._memory.open() as sweep:
             if played.point is not None:
-                sweep.note_hit(self._profile, self._activity, played.point.name, aim.crash, played.passed)
-                crash = Failure(self._profile, played.point.name, aim.crash, self._test.seed, aim.draw)
+                point, seed = played.point.name, self._test.seed
+                sweep.note_hit(self._profile, self._activity, point, aim.crash, played.passed)
+                crash = Failure(self._profile, point, aim.crash, seed, aim.draw, self._campaign, self._is_stressed)
                 sweep.note_outcome(crash, has_failed)
+                self._retried += [str(crash)] if self._retry or has_failed else []
+                self._warnings.pop(f"avoided {crash}", None)
+            elif played.has_missed and not has_failed and (retry := self._retry) is not None:
+                sweep.note_outcome(retry, has_failed=False)  # a fix may have removed the point
+                self._retried.append(str(retry))
+                self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
             elif played.has_missed and not has_failed:
                 sweep.note_miss(self._activity, played.passed)
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Without points, an incomplete round is no reason to exceed the time limit: its faults were real."""
-        limit_s = self._test.time_limit_s
-        return measure_rounds(rounds) < limit_s if self._aim is None else needs_another_round(rounds, limit_s)
+        self._has_time = measure_rounds(rounds) < self._test.time_limit_s
+        is_untested = self._aim is not None and not self._hits and len(self._misses) < MAX_INCOMPLETE_ROUNDS
+        return self._has_time or is_untested
+
+    def amend(self, results: Results) -> Results:
+        """Return the results with the failed points that the run retried, and those that its campaign has yet to."""
+        assert self._test.explore
+        situation, counts = find_situation(self._test), Counter(self._retried)
+        requests = [
+            Request(POINT, name, True, count, f"{count} episodes aimed at it") for name, count in counts.items()
+        ]
+        for failure in self._memory.read().failures if self._campaign is not None else ():
+            is_wanted = failure.profile in profiles.list_requested(self._test.explore)
+            is_possible = is_wanted and not profiles.find_obstacle(failure.profile, situation)
+            if is_possible and self._is_due(failure) and str(failure) not in counts:
+                requests.append(Request(POINT, str(failure), True, skipped="it has failed before; run more seeds"))
+        return replace(
+            results, requests=[*results.requests, *requests], warnings={**results.warnings, **self._warnings}
+        )
+
+    @property
+    def _crashes(self) -> list[Crash]:
+        return [crash for crash in CRASHES if crash == KILL or crash in self._power_failures]
 
     @property
     def _power_failures(self) -> Mapping[str, str]:
@@ -110,5 +166,12 @@ class ExploredRounds:
 
     @property
     def _activity(self) -> str:
-        is_stressed = self._test.tuning != self._test.as_requested.tuning
-        return f"{self._profile} with stress" if is_stressed else self._profile
+        return f"{self._profile} with stress" if self._is_stressed else self._profile
+
+
+def _find_campaign(directory: RunDirectory) -> str | None:
+    """Return the name of the campaign that the run belongs to, if any."""
+    try:
+        return load_assignment(directory.path).campaign
+    except BadRecord:
+        return None

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exercised import PointRow, sum_point_rows
+from splitbrain.harness.checks.exercised import POINT, PointRow, sum_point_rows
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
@@ -36,9 +36,11 @@ def run_first_starts(
     kept, now_ns = {DEFINITION, *(path.name for path in directory.path.iterdir())}, environment.now_ns
     control, points, misses, deadline_ns = None, list[PointRow](), 0, 0
     source = create_source(test, system, directory, environment.say)
+    assert source is not None
     for number in count():
         session = create_session(test, environment, system, directory, source, control=control)
         results, events = execute_and_check(session)
+        results = source.amend(results)
         points = sum_point_rows([*points, *(results.points or ())])
         if control is None:
             control, deadline_ns = session.observations, now_ns() + int(test.time_limit_s * 1e9)
@@ -47,7 +49,8 @@ def run_first_starts(
         if results.faults:
             is_over = results.verdict is not Verdict.VALID or now_ns() >= deadline_ns or not _has_hit(results)
         else:
-            is_over = misses == MAX_INCOMPLETE_ROUNDS or not _is_valid_without_faults(results)
+            retries = sum(request.count for request in results.requests if request.kind == POINT)
+            is_over = misses == MAX_INCOMPLETE_ROUNDS + retries or not _is_valid_without_faults(results)
         if is_over:
             break
         _remove_files(directory.path, kept)

@@ -12,6 +12,7 @@ from typing import Protocol
 import msgspec
 
 from splitbrain.checkers.history import Event, Process
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.base import Cluster
@@ -58,6 +59,9 @@ class RoundSource(Protocol):
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Return whether to go on after these rounds, none of which has failed."""
+
+    def amend(self, results: Results) -> Results:
+        """Return the results of the run with what only the source knows about it."""
 
 
 def needs_another_round(rounds: Sequence[Round], time_limit_s: float) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.nemesis.option import NemesisSpec
@@ -36,6 +37,9 @@ class ScenarioRounds:
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
         self._count += 1
+
+    def amend(self, results: Results) -> Results:
+        return results
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         return len(rounds) < len(self._rounds) or needs_another_round(rounds, self._time_limit_s)

@@ -359,7 +359,7 @@ class Session:
     async def _try_rounds(
         self, source: RoundSource, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
     ) -> str | None:
-        """Play the rounds, or return why random faults must replace them. Raises `UsageError` if the user named them."""
+        """Play the rounds, or return why random faults must replace them. A named profile raises `UsageError`."""
         if (obstacle := await source.find_obstacle(self.cluster, faults)) is None:
             await self._play_rounds(source, driver, injector, faults)
             if not self._workload.is_repeatable or not (obstacle := await source.find_obstacle(self.cluster, faults)):
