@@ -10,16 +10,19 @@ from __future__ import annotations
 import os
 import re
 import selectors
+import shutil
 import signal
 import sys
 import tempfile
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from hashlib import sha256
+from hashlib import file_digest, sha256
 from inspect import getfile
+from itertools import chain
+from modulefinder import ModuleFinder
 from pathlib import Path, PurePosixPath
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -32,6 +35,10 @@ from splitbrain.harness.systems.base import System
 _DATA_SUFFIXES = (".cfg", ".cnf", ".conf", ".crt", ".env", ".ini", ".json", ".key", ".pem", ".properties", ".toml",
                   ".txt", ".xml", ".yaml", ".yml")  # fmt: skip
 """Such files are not programs, and may hold a secret or a time that differs in every run."""
+
+_PREFIX = (r"-.*|\w+=.*|\d+|(.*/)?(python[\d.]*|java)|(/usr)?(/bin/)?((ba|da|z)?sh|node|ruby|perl|dotnet|env|exec|nice"
+           r"|nohup|setsid|stdbuf|sudo|taskset|timeout|chmod|mkdir|rm|sleep)")  # fmt: skip
+"""Words before a command's program. Interpreters and utilities are not tested, and may differ between machines."""
 
 _CLUSTER_SIZES = (3, 5, 1)
 """The first size that the adapter accepts is used."""
@@ -110,25 +117,25 @@ class SystemVersion:
         cls, version = type(system), getattr(type(system), "version", None)
         self.declared = version if isinstance(version, str) else ""
         self._code = "" if self.declared or name in SYSTEMS else SYSTEMS.version_of(name)
-        self._files, self._has_one_image = "", True
+        self._files, self._commands, self._has_one_image = "", "", True
         self._deployment = system.describe_deployment()
-        if self._code and (cls.files is not System.files or system.image) and not needs_linux():
+        if self._code and not needs_linux():
             with suppress(msgspec.DecodeError):  # the child died
                 answer = _call_in_child(lambda: msgspec.json.encode(_inspect_adapter(cls)))
-                self._files, self._has_one_image = msgspec.json.decode(answer, type=tuple[str, bool])
+                self._files, self._commands, self._has_one_image = msgspec.json.decode(answer)
 
     def describe(self, programs: Mapping[Node, Program], image_ids: Sequence[str]) -> str:
-        """Return the version, given what the nodes turned out to run."""
+        """Return the version, given what the nodes turned out to run. With an image, they run no program from here."""
         versions = sorted({program.version for program in programs.values()})
         if not self._code:
             return self.declared or " and ".join(versions)
-        # If the tuning chooses the image, a run knows the content of only one.
-        parts = [*versions, *filter(None, [self._files, self._deployment]), *(image_ids if self._has_one_image else ())]
+        parts = [*versions, *filter(None, [self._files, "" if image_ids else self._commands, self._deployment])]
+        parts += image_ids if self._has_one_image else ()  # if the tuning chooses the image, a run knows only one
         return f"{self._code}+{_compute_checksum(parts)}" if parts else self._code
 
 
 def _compute_checksum(value: object) -> str:
-    return sha256(repr(value).encode()).hexdigest()[:8]
+    return sha256(repr(value).encode()).hexdigest()[:8] if value else ""
 
 
 def _call_in_child(function: Callable[[], bytes]) -> bytes:
@@ -155,12 +162,13 @@ def _call_in_child(function: Callable[[], bytes]) -> bytes:
         os.waitpid(pid, 0)
 
 
-def _inspect_adapter(cls: type[System]) -> tuple[str, bool]:
-    """Return a checksum of the adapter's programs, if it has any, and whether its image is the same with any tuning."""
+def _inspect_adapter(cls: type[System]) -> tuple[str, str, bool]:
+    """Return checksums of the programs in `files` and in the commands, and whether any tuning gives the same image."""
     # Whatever differs between two identical calls is random.
-    files = set(_list_programs(cls)) & set(_list_programs(cls))
+    (texts, paths), (texts_again, paths_again) = list_programs(cls), list_programs(cls)
+    files, digests = texts & texts_again, {*digest_files(paths).values()} & {*digest_files(paths_again).values()}
     images = {(system.image, system.upgrade_image) for system in _create_variants(cls)}
-    return _compute_checksum(sorted(files)) if files else "", len(images) < 2
+    return _compute_checksum(sorted(files)), _compute_checksum(sorted(digests)), len(images) < 2
 
 
 def _create_variants(cls: type[System]) -> Iterator[System]:
@@ -170,21 +178,50 @@ def _create_variants(cls: type[System]) -> Iterator[System]:
             yield cls(mutant=None, clock_base="monotonic", tuning=tuning)
 
 
-def _list_programs(cls: type[System]) -> Iterator[tuple[str, str]]:
-    """Yield the name and the text of each program in the `files` of an imaginary cluster, without local paths."""
+def list_programs(cls: type[System]) -> tuple[set[tuple[str, str]], set[str]]:
+    """Return an imaginary cluster's programs: names and texts in `files`, without local paths, and commands' paths."""
+    texts, paths = set[tuple[str, str]](), set[str]()
     with tempfile.TemporaryDirectory(prefix="splitbrain-") as root:  # `files` might write to a node's directory
-        paths = {root, str(Path.cwd()), str(Path(getfile(cls)).resolve().parent), sys.executable} - {"/"}
-        local = "|".join(map(re.escape, sorted(paths, key=len, reverse=True)))
+        places = {root, str(Path.cwd()), str(Path(getfile(cls)).resolve().parent), sys.executable} - {"/"}
+        local = "|".join(map(re.escape, sorted(places, key=len, reverse=True)))
         for system in _create_variants(cls):
-            for name, text in _list_files(system, root):
-                if not name.endswith(_DATA_SUFFIXES):
-                    yield name, re.sub(local, "", text)
+            files = [(name, str(text)) for answer in _ask(system, "files", root) for name, text in answer.items()]
+            texts |= {(name, re.sub(local, "", text)) for name, text in files if not name.endswith(_DATA_SUFFIXES)}
+            search_path = next((answer.get("PATH") for answer in _ask(system, "variables", root)), None)
+            answers = (_ask(system, name, root) for name in ("command", "role_commands", "upgrade_command"))
+            for answer in chain(*answers):
+                for command in answer.values() if isinstance(answer, Mapping) else [answer]:
+                    paths.update(find_program_files(command, f"{root}/n1", search_path))
+    return texts, paths
 
 
-def _list_files(system: System, root: str) -> list[tuple[str, str]]:
-    """Return the files of all nodes of the first imaginary cluster that the adapter accepts."""
+def _ask(system: System, method: str, root: str) -> list[Any]:
+    """Return the method's answers for the nodes of the first imaginary cluster that it accepts, unless empty."""
     for size in _CLUSTER_SIZES:
         nodes = [NodeLocation(f"n{n}", f"192.0.2.{n}", system.port, f"{root}/n{n}") for n in range(1, size + 1)]
         with suppress(Exception):
-            return [(name, str(text)) for node in nodes for name, text in system.files(node, nodes).items()]
+            return [answer for node in nodes if (answer := getattr(system, method)(node, nodes))]
     return []
+
+
+def find_program_files(command: Sequence[object], directory: str, search_path: str | None = None) -> Iterator[str]:
+    """Yield the paths of the programs that a command names. Its other files are left out: a run may write to them."""
+    for line in re.split(r"[;&|\n]", "\0".join(map(str, command))):  # an argument may be a script for a shell
+        split = ([w] if os.path.isfile(w) else re.findall(r"""\w+=\S*|[^\s:'"]+""", w) for w in line.split("\0"))
+        for position, word in enumerate(word for words in split for word in words if not re.fullmatch(_PREFIX, word)):
+            path, is_code = os.path.join(directory, word), word.endswith((".py", ".sh", ".jar", ".js", ".so"))
+            if position == 0 or is_code or (shutil.which(path) and not word.endswith(_DATA_SUFFIXES)):
+                yield path if "/" in word or os.path.isfile(path) else shutil.which(word, path=search_path) or ""
+
+
+def digest_files(paths: Iterable[str]) -> dict[str, str]:
+    """Return a checksum of each readable file, and of the modules beside a Python file that it imports, even lazily."""
+    digests = {}
+    for path in filter(os.path.isfile, paths):
+        finder = ModuleFinder([os.path.dirname(path)])
+        with suppress(Exception):  # it is not Python
+            finder.run_script(path if path.endswith(".py") else "")
+        for name in {path, *(vars(module)["__file__"] or "" for module in finder.modules.values())}:
+            with suppress(OSError), open(name, "rb") as file:
+                digests[name] = file_digest(file, sha256).hexdigest()
+    return digests

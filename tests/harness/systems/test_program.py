@@ -106,3 +106,54 @@ def test_a_campaign_over_nodes_and_tuning_has_one_version_until_the_program_is_e
     tuned = list_versions("tuned", "--nodes", 1, "--tuning", "endpoint=elsewhere")
     assert (before, after) == (before[:1] * 2, tuned)
     assert "" != before[0] != after[0]
+
+
+COMMAND_ADAPTER = """
+import pathlib, sys, splitbrain
+
+HERE = pathlib.Path(__file__).parent
+SERVER, SCRIPT, LOG = (str(HERE / name) for name in ("bin/server", "a script.py", "server.out"))
+
+class Kv(splitbrain.System):
+    settings = {"engine": ("a", "b")}
+
+    def variables(self, node, nodes):
+        return {"PATH": str(HERE / "bin")}
+
+    def %s(self, node, nodes):
+        return %s
+"""
+
+
+@pytest.mark.parametrize(
+    ("method", "answer", "program"),
+    [
+        ("command", "[SERVER, node.address, LOG]", "bin/server"),
+        ("command", "['server', '--log', LOG]", "bin/server"),
+        ("command", "['env', 'A=/b:/c', 'nice', '-n', '5', 'server', LOG]", "bin/server"),
+        ("command", "['sh', '-c', f'cd {node.data} && exec server > {LOG}']", "bin/server"),
+        ("command", "[SERVER] if self.tuning['engine'] == 'b' else ['missing']", "bin/server"),
+        ("command", "[sys.executable, '-u', SCRIPT, LOG]", "a script.py"),
+        ("command", "[node.python, SCRIPT]", "storage.py"),
+        ("command", "['java', '-cp', f'/missing.jar:{HERE}/kv.jar', 'Main', LOG]", "kv.jar"),
+        ("role_commands", "{'proxy': ['missing'], 'store': [SERVER]}", "bin/server"),
+        ("upgrade_command", "[SERVER]", "bin/server"),
+        ("upgrade_command", "{'store': [SERVER]}", "bin/server"),
+    ],
+)
+def test_the_version_follows_a_commands_program_but_not_its_place_or_output(tmp_path, method, answer, program):
+    def derive(checkout, edited="", image_ids=()):
+        (tmp_path / checkout / "bin").mkdir(parents=True)
+        files = dict.fromkeys(("bin/server", "storage.py", "kv.jar"), "") | {"server.out": checkout}
+        files |= {"a script.py": "def serve():\n    import storage\n", "kv.py": COMMAND_ADAPTER % (method, answer)}
+        for name, text in files.items():
+            (tmp_path / checkout / name).write_text(text + "# edited" * (name == edited))
+        (tmp_path / checkout / "bin/server").chmod(0o755)
+        return derive_version(str(tmp_path / checkout / "kv.py"), {}, image_ids)
+
+    assert derive("first") == derive("second") != derive("third", program)
+    assert derive("in an image", "", ["1"]) == derive("in the same image", program, ["1"])
+
+
+def test_an_interpreter_is_not_part_of_the_version(version):
+    assert "+" not in version(COMMAND_ADAPTER % ("command", "['/bin/sh', '-c', f'sleep 1; {sys.executable} -V']"))
