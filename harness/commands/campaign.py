@@ -286,7 +286,7 @@ def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Ter
         raise UsageError(f"--engine dask: {missing_package(error) or error}") from error
 
     terminal.say(f"connecting to the scheduler at {scheduler}")
-    return connect(scheduler, keep_all_files=plan.keep.valid != "failures")
+    return connect(scheduler, keep_all_files=plan.keep.valid != "failures", say=terminal.say)
 
 
 @contextmanager

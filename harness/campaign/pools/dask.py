@@ -9,12 +9,21 @@ Two tasks per worker thread are in flight, so that no worker is idle. More would
 
 from __future__ import annotations
 
+import json
 import logging
+import os
+import re
+import site
+import subprocess
+import sys
 import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
+from functools import cache
+from inspect import getfile
 from pathlib import Path, PurePosixPath
+from typing import Any
 
 import msgspec
 from distributed import Client, Future, as_completed, get_worker
@@ -31,10 +40,15 @@ from splitbrain.harness.explore.sweep import Sweep
 from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.run.violation_marker import CheckState
-from splitbrain.harness.store import CHECK_STATE, save
+from splitbrain.harness.store import CHECK_STATE, Say, save
 from splitbrain.harness.stored_runs.files import Assignment
+from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.program import digest_files, find_program_files, list_programs
+from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.version import VERSION
+from splitbrain.harness.workloads import WORKLOADS
 
 _SCRATCH_PREFIX = "splitbrain-worker-"
 _CONNECT_TIMEOUT_S = 20
@@ -52,28 +66,31 @@ class RemoteRun(msgspec.Struct, frozen=True):
     sweeps: Mapping[str, Sweep] = {}
 
 
-def connect(address: str, keep_all_files: bool) -> Callable[[Iterable[Task]], Generator[Row, None, None]]:
+def connect(address: str, keep_all_files: bool, say: Say) -> Callable[[Iterable[Task]], Generator[Row, None, None]]:
     """Return an executor that runs tasks on the workers of the scheduler at `address`.
 
     Of valid runs, only the results are copied back unless `keep_all_files` is set. Raises `UsageError` if no scheduler
     answers, or if the workers have another version of splitbrain.
     """
+
+    def report_lost_worker(event: tuple[float, Any]) -> None:
+        if isinstance(message := event[1], dict) and message.get("action") == "remove-worker":
+            say(f"lost the worker {message['worker']}; its unfinished runs wait for another worker")
+
     # A lost scheduler is reported in one line here, not in the many lines of these loggers.
     for name in ("distributed.client", "distributed.batched"):
         logging.getLogger(name).setLevel(logging.CRITICAL)
     try:
         client = Client(address, timeout=_CONNECT_TIMEOUT_S)
         client.wait_for_workers(1, timeout=_CONNECT_TIMEOUT_S)
+        client.subscribe_topic("all", report_lost_worker)
         versions = client.run(_get_version)
     except WorkerStartTimeoutError as error:
         raise UsageError(f"--scheduler {address}: it has no workers; start some") from error
     except (OSError, TimeoutError, ValueError) as error:
         raise UsageError(f"--scheduler {address}: no scheduler answers ({error})") from error
-    if other_versions := sorted({version for version in versions.values() if version != VERSION}):
-        raise UsageError(
-            f"--scheduler {address}: its workers have splitbrain {', '.join(other_versions)}, this is {VERSION}; "
-            "use the same version"
-        )
+    if others := ", ".join(sorted({*versions.values()} - {VERSION})):
+        raise UsageError(f"--scheduler {address}: its workers have splitbrain {others}; install {VERSION} on them")
     return lambda tasks: run_all(tasks, client, keep_all_files)
 
 
@@ -98,16 +115,10 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
             key = f"{task.assignment.campaign}/{task.run.name}"
             in_flight[key] = task
             sweeps = read_sweeps(task.store) if is_exploring(task.assignment.cell.nemesis) else {}
+            code = _identify_code(task.assignment.campaign, task.assignment.cell)
+            arguments = (task.assignment, task.limits, keep_all_files, msgspec.msgpack.encode(sweeps), code)
             with _translate_scheduler_errors(client):
-                submitted[key] = client.submit(
-                    run_remotely,
-                    task.assignment,
-                    task.limits,
-                    keep_all_files,
-                    msgspec.msgpack.encode(sweeps),
-                    key=key,
-                    retries=0,
-                )
+                submitted[key] = client.submit(run_remotely, *arguments, key=key, retries=0)
                 futures.add(submitted[key])
 
     submit()
@@ -138,13 +149,15 @@ def _translate_scheduler_errors(client: Client) -> Iterator[None]:
         raise EnvironmentFailure(f"the scheduler at {client.scheduler.address} is gone") from None
 
 
-def run_remotely(assignment: Assignment, limits: RunLimits, keep_all_files: bool, sweeps: bytes) -> bytes:
+def run_remotely(assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: set[Any]) -> bytes:
     """Execute a run on a worker, and return it packed. Also removes scratch directories that dead workers left."""
+    if names := sorted({name for name, _ in code - _identify_code(assignment.campaign, assignment.cell)}):
+        raise UsageError(f"its copy of {', '.join(names)} is missing or differs from the campaign's")
     remove_abandoned(_SCRATCH_PREFIX)
     scratch = ScratchDirectory(_SCRATCH_PREFIX)
     try:
         merge_sweeps(scratch.path, msgspec.msgpack.decode(sweeps, type=dict[str, Sweep]))
-        return pack_run(_run_in_store(scratch.path, assignment, limits, keep_all_files))
+        return pack_run(_run_in_store(scratch.path, assignment, limits, keep_all))
     finally:
         scratch.remove()
 
@@ -185,6 +198,8 @@ def _fetch_run(task: Task, future: Future, client: Client) -> Row:
     with _translate_scheduler_errors(client):
         error = future.exception()
         packed = future.result() if error is None else b""
+    if isinstance(error, UsageError):
+        raise UsageError(f"a dask worker is refused: {short(str(error), 500)}; copy your files to it, then --resume")
     if error is not None:
         message = f"the task failed on its worker: {error}"
         process_exit = ProcessExit("crash", 0.0, message, may_have_lost_violation=isinstance(error, LostViolationError))
@@ -223,3 +238,35 @@ def _get_worker_processes() -> ChildProcesses:
 
 def _get_version() -> str:
     return VERSION
+
+
+@cache
+def _identify_code(campaign: str, cell: Cell) -> set[tuple[str, str]]:
+    """Return the name and the checksum of each file that `_list_code` finds, once per campaign. Raises `UsageError`."""
+    if cell.system in SYSTEMS and (cell.workload or "register") in WORKLOADS and not cell.client:
+        return {("splitbrain", VERSION)}
+    # A new process, because a worker outlives campaigns and would keep the modules that it has imported.
+    command = [sys.executable, "-P", "-m", __name__, cell.system, cell.workload or "register", cell.client or ""]
+    if (done := subprocess.run(command, input="", capture_output=True, text=True, timeout=300, check=False)).returncode:
+        raise UsageError(done.stderr.strip().rpartition("\n")[2].split(": ", 1)[-1])
+    digests = json.loads(done.stdout.splitlines()[-1])
+    return {("splitbrain", VERSION), *((Path(path).name, digest) for path, digest in digests.items())}
+
+
+def _list_code(system: str, workload: str, client: str) -> list[str]:
+    """Return the user's code, its programs, and the files beside it that it reads to describe the nodes."""
+    opened: list[Any] = []
+    sys.addaudithook(lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & os.O_WRONLY else ()))
+    classes = (adapter := SYSTEMS.find(system)), WORKLOADS.find(workload)
+    code = [system, *(getfile(cls) for cls in classes if not cls.__module__.startswith("splitbrain."))]
+    homes = {Path.cwd(), *(Path(file).resolve().parent for file in code)} - {Path("/")}
+    code += () if system in SYSTEMS else list_programs(adapter)[1]
+    if command := find_client_command(adapter, client):
+        code += find_program_files(command.words, command.directory or "")
+    read = (Path(re.sub(r"__pycache__/([^.]+).*", r"\1.py", str(path))).absolute() for path in opened[:])
+    installed = {Path(os.__file__).parent, Path(__file__).parents[3], *map(Path, site.getsitepackages())}
+    return code + [str(path) for path in read if homes & {*path.parents} and not installed & {*path.parents}]
+
+
+if __name__ == "__main__":
+    sys.stdout.write("\n" + json.dumps(digest_files(_list_code(*sys.argv[1:]))))

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import nullcontext
 from importlib.util import find_spec
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,7 +19,10 @@ from splitbrain.harness.campaign.pools.exits import LostViolationError
 from splitbrain.harness.campaign.pools.local import RunLimits, Task
 from splitbrain.harness.stored_runs.files import Assignment, load_row
 from splitbrain.harness.stored_runs.jobs import Cell
+from support import SUPPORT
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, Rows, started, summary, the_campaign
+from support.local_commands import run_command
+from support.single_server import SERVER
 from support.waiting import eventually
 
 # Importing it takes half a second, and every process of tests imports this file.
@@ -71,6 +76,8 @@ def test_a_worker_that_is_killed_changes_no_verdict(cluster, tmp_path):
     workers[0].kill()
     out, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 0, err
+    workers = re.findall(r"Start worker at: +(\S+)", (tmp_path / "dask.log").read_text())
+    assert sum(worker in err for worker in workers) == 1, "the lost worker is named"
     assert sorted((seed, *end) for (_, seed), end in places(summary(out)).items()) == [
         (seed, "valid", None) for seed in range(1, 9)
     ]
@@ -181,3 +188,75 @@ def test_the_type_of_a_workers_error_says_whether_a_violation_was_lost(tmp_path,
     task = Task(store=tmp_path, run=run, assignment=assignment, limits=RunLimits(1.0, 256))
     dask._fetch_run(task, SimpleNamespace(exception=lambda: error), client=None)
     assert load_row(run).may_hide_failure == was_lost
+
+
+PROJECT = {
+    "kv.py": """
+import pathlib, splitbrain, settings
+
+HERE = pathlib.Path(__file__).parent
+SCHEMA = (HERE / "schema.txt").read_text()
+print("imported", end="")
+
+class Kv(splitbrain.System):
+    version = "declared"
+
+    def files(self, node, nodes):
+        return {"server.py": (HERE / "server.py").read_text()}
+
+    def command(self, node, nodes):
+        return [str(HERE / "launcher"), "server.py"]
+
+    def client(self, node, nodes):
+        import driver
+""",
+    "load.py": "from splitbrain.harness.workloads import WORKLOADS\nclass Load(WORKLOADS['register']): ...\n",
+    **dict.fromkeys(("server.py", "settings.py", "driver.py", "schema.txt", "launcher", "client.py"), "\n"),
+}
+
+
+def write_project(directory: Path) -> Path:
+    directory.mkdir()
+    for name, text in PROJECT.items():
+        (directory / name).write_text(text)
+    return directory
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("edited", [*PROJECT, "notes.txt"])
+def test_a_worker_runs_a_task_only_with_the_campaigns_files(tmp_path, monkeypatch, edited):
+    from splitbrain.harness.campaign.pools import dask
+    from splitbrain.harness.errors import UsageError
+
+    cell = Cell(env="local", system="kv.py", workload="load.py", client="python3 client.py")
+    monkeypatch.chdir(write_project(tmp_path / "home"))
+    code = dask._identify_code.__wrapped__("c", cell)
+    monkeypatch.chdir(write_project(tmp_path / "worker"))
+    with Path(edited).open("a") as file:
+        file.write("# edited\n")
+    monkeypatch.setattr(dask, "_run_in_store", lambda *_: dask.RemoteRun(Rows()("valid"), {}))
+    assignment = Assignment(campaign=tmp_path.name, job="j", cell=cell, seed=1, attempt=1, began=0.0)
+    with pytest.raises(UsageError, match=edited) if edited in PROJECT else nullcontext():
+        dask.run_remotely(assignment, RunLimits(1.0, 256), False, b"\x80", code)
+
+
+@pytest.mark.slow
+def test_a_campaign_refuses_a_worker_with_another_server_and_resumes_once_that_is_fixed(cluster, tmp_path):
+    adapter = (
+        f"import pathlib, runpy\nclass Kv(runpy.run_path({str(SUPPORT / 'single_server.py')!r})['SingleServer']):\n"
+        "    version = 'declared'\n"
+        "    def files(self, node, nodes):\n"
+        "        return {'server.py': pathlib.Path('server.py').read_text()}\n"
+    )
+    (home := tmp_path / "home").mkdir()
+    for directory in (home, tmp_path):  # the workers run in the second
+        (directory / "kv.py").write_text(adapter)
+        (directory / "server.py").write_text(f"{SERVER}# in {directory}")
+    words = ["campaign", "--system", "kv.py", "--env", "local", "--nodes", 1, "--nemesis", "none", "--time-limit", 1]
+    words += ["--seeds", "1..1", "--engine", "dask", "--scheduler", cluster[0], "--json"]
+    refused = run_command(home, *words)
+    assert (refused.returncode, "server.py" in refused.stderr.splitlines()[-1]) == (254, True), refused.stderr
+    (home / "server.py").write_text((tmp_path / "server.py").read_text())
+    resumed = run_command(home, *words, "--resume")
+    assert resumed.returncode == 0, resumed.stderr
+    assert summary(resumed.stdout)["counts"]["valid"] == 1
