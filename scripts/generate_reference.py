@@ -173,14 +173,16 @@ def format_click_options(context: click.Context) -> str:
     rows = []
     for option in context.command.params:
         if isinstance(option, click.Option):
-            notes = ["May be repeated."] if option.multiple and "repeatable" not in str(option.help) else []
+            is_list = option.multiple and option.callback is None  # the callback makes one value of several
+            default = option.default[0] if isinstance(option.default, list) and not is_list else option.default
+            notes = ["May be repeated."] if is_list and "repeatable" not in str(option.help) else []
             metavar = "" if option.is_flag else option.make_metavar(context).removesuffix(" RANGE")
             if isinstance(option.type, click.IntRange):
                 bounds = {"At least": option.type.min, "At most": option.type.max}
                 notes += [f"{words} {bound}." for words, bound in bounds.items() if bound is not None]
             usage = f"{', '.join(option.opts)} {metavar}".strip()
             text = f"Deprecated. {option.deprecated}" if option.deprecated else option.help or ""
-            rows.append(format_option(usage, option.default, option.required, text, notes))
+            rows.append(format_option(usage, default, option.required, text, notes))
     return format_table(OPTION_HEAD, rows)
 
 

@@ -172,7 +172,7 @@ def _drop_unset(**options: object) -> dict[str, Any]:
 
 def _parse_axes(flag_values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values of each axis that was given."""
-    values = {name: flag_values[name] for name in axis_parameters() if flag_values[name]}
+    values = {name: flag_values[name] for name in axis_parameters() if flag_values[name] not in (None, [])}
     return {name: value.split(",") if isinstance(value, str) else value for name, value in values.items()}
 
 
@@ -270,12 +270,12 @@ def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
 
 def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Terminal) -> Executor:
     """Return the executor for `--engine`: a local process pool or Dask. Raises `UsageError` for invalid options."""
-    if name == "pool":
+    if name == "pool" and scheduler is None:
         from splitbrain.harness.campaign.pools.local import run_all
 
         return lambda tasks: run_all(tasks, plan.parallelism)
     if name != "dask":
-        raise UsageError(f"--engine {name}: unknown engine; choose pool or dask")
+        raise UsageError(f"--engine {name}: choose pool or dask, and give --scheduler only with dask")
     if plan.hosts is not None:
         raise UsageError("--engine dask: several runs would share the machines in --hosts; omit --engine")
     if scheduler is None:

@@ -74,6 +74,8 @@ def export_command(
     """
     artefact, hints, system = read_artefact(path), [], choose_system(system, compose)
     recorded = validate_test(artefact.definition)
+    if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
+        raise UsageError("--hosts: only with --live, for a run on ssh or attach; leave it out")
     if recorded.environment == SimEnvironment.name:
         # Only programs have `versions`. Earlier releases exported a subclass of the built-in Raft without --system,
         # since its code was not imported. The profile of `explore` depends on the adapter.

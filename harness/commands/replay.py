@@ -69,9 +69,7 @@ def replay_command(
     ] = None,
     compose: ComposeFlag = None,
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
-    hosts: Annotated[
-        str | None, Flag(help="Hosts to replay on, for ssh and attach. For safety, the artefact's hosts are not used.")
-    ] = None,
+    hosts: Annotated[str | None, Flag(help="Hosts for ssh and attach. For safety, recorded ones are not used.")] = None,
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     json: Annotated[bool, Flag("--json", help="Print only the result, as one JSON object.")] = False,
 ) -> None:
@@ -98,6 +96,8 @@ def replay_command(
         terminal.say(str(error))
         raise Exit(CANNOT_TELL) from error
     definition = with_hosts(with_code(artefact.definition, choose_system(system, compose), workload), env, hosts)
+    if hosts not in (None, definition.hosts):
+        terminal.say("--hosts is not used: only the environments ssh and attach have hosts")
     definition = with_sensitive_settings(definition, env, settings)
     artefact = msgspec.structs.replace(artefact, definition=definition)
     if fail_fast and not definition.fail_fast:  # the replay may end sooner, so its digest cannot be compared

@@ -113,7 +113,8 @@ def test_without_a_command_it_says_where_commands_are_listed(splitbrain):
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else "",
 )
 def test_a_bad_option_is_one_line_that_says_what_would_be_right(splitbrain, tmp_path, options, words):
-    code, out, err = splitbrain(*SIM, *options)
+    usual = {flag: value for flag, value in zip(SIM[1::2], SIM[2::2], strict=True) if flag not in options}
+    code, out, err = splitbrain("run", *(word for pair in usual.items() for word in pair), *options)
     assert (code, out, err.count("\n")) == (254, "", 1)
     assert err.startswith("splitbrain: ")
     assert all(word in err for word in words), err

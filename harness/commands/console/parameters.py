@@ -14,11 +14,15 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable
+from importlib import import_module
 from pathlib import Path
 from types import NoneType
 from typing import Any, NamedTuple, get_args, get_origin
 
 import click
+
+from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.errors import needs_linux
 
 
 class Flag(NamedTuple):
@@ -105,12 +109,16 @@ def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
         )
     assert isinstance(declared, Flag)
     bounded = declared.min is not None or declared.max is not None
+    is_single = not is_list and value_type is not bool  # click would silently keep the last value
+    if is_single and default.get("default") is not None:
+        default = {"default": [parameter.default]}
     return click.Option(
         [parameter.name, declared.flag or f"--{parameter.name.replace('_', '-')}"],
         type=click.IntRange(declared.min, declared.max) if bounded else value_type,
         required=required,
         is_flag=value_type is bool or None,  # with False, click treats a value that begins with a dash as an option
-        multiple=is_list,
+        multiple=is_list or is_single,
+        callback=_combine_values if is_single else None,
         help=declared.help,
         metavar=declared.metavar,
         show_default=default.get("default") is not None,
@@ -118,6 +126,20 @@ def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
         deprecated=declared.old or False,
         **default,
     )
+
+
+def _combine_values(context: click.Context, option: click.Parameter, values: tuple[Any, ...]) -> object:
+    """Join the values of a repeated list. Otherwise the last value counts, as scripts expect, and a notice says so."""
+    kept = values[-1:]
+    if option.name == "tuning" and values:
+        values = tuple(",".join(values).split(","))
+        kept = tuple({setting.partition("=")[0]: setting for setting in values}.values())
+    elif option.name in ("nemesis", "report", "verdict") and not {"", "none"} & {*values}:
+        kept = tuple(dict.fromkeys(values))
+    dropped = ", ".join(str(value) for value in values if value not in kept)  # in a namespace, the parent has said it
+    if dropped and (needs_linux() or not import_module("splitbrain.harness.environments.local.namespaces").is_inside()):
+        Terminal().say(f"{option.opts[0]}: {dropped} is replaced by a later value")
+    return ",".join(kept) if len(kept) > 1 else next(iter(kept), None)
 
 
 def _parse_annotation(annotation: object) -> tuple[Any, bool]:

@@ -273,7 +273,7 @@ def test_the_last_campaign_of_the_name_is_resumed(splitbrain):
 
 def test_a_resumed_campaign_whose_plan_changed_is_refused(splitbrain, campaign_of):
     campaign_of(*SHORT, "--seeds", "1")
-    code, out, err = splitbrain("campaign", *SHORT, "--seeds", "1..3", "--rate", "60", "--resume")
+    code, out, err = splitbrain("campaign", *SHORT[:-2], "--seeds", "1..3", "--rate", "60", "--resume")
     assert (code, out, err.count("\n")) == (254, "", 1)
     assert "seeds.range was None and is 1..3" in err
     assert "axes.rate was [50.0] and is [60.0]" in err
