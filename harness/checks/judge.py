@@ -118,18 +118,7 @@ def judge(
     requests = Requests(test, observations, faults, events)
     on_violation = on_violation if observations.layer_failure is None else lambda: None
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
-    cluster_checks = _check_cluster(test, observations, events, exits)
-    if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
-        on_violation()
-    is_cut_short = _is_cut_short(observations, cluster_checks["recovery"])
-    checks = {
-        "linearizable": check_history(test, events, _list_phase_ends(test, observations), on_violation, is_cut_short),
-        **_check_traces(test, observations),
-        **cluster_checks,
-        "nemesis": requests.check,
-        "stats": _check_bypass(test, observations, requests.faults, events)
-        or check_stats(test, events, observations.blocking),
-    }
+    checks = _run_checks(test, observations, events, exits, requests, on_violation)
     checks = name_point(_amend_checks(checks, test, observations, events, exits), faults, observations.rounds)
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
@@ -165,6 +154,28 @@ def judge(
         profile=requests.profile or UNSET,
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
     )
+
+
+def _run_checks(
+    test: Test,
+    observations: RunObservations,
+    events: Sequence[Event],
+    exits: Sequence[Exit],
+    requests: Requests,
+    on_violation: Callable[[], None],
+) -> dict[str, Check]:
+    cluster_checks = _check_cluster(test, observations, events, exits)
+    if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
+        on_violation()
+    is_cut_short = _is_cut_short(observations, cluster_checks["recovery"])
+    bypass = _check_bypass(test, observations, requests.faults, events)
+    return {
+        "linearizable": check_history(test, events, _list_phase_ends(test, observations), on_violation, is_cut_short),
+        **_check_traces(test, observations),
+        **cluster_checks,
+        "nemesis": requests.check,
+        "stats": bypass or check_stats(test, events, observations.blocking),
+    }
 
 
 def _list_faults(events: Sequence[Event], observations: RunObservations) -> Sequence[FaultRow]:

@@ -24,10 +24,10 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     failovers = observations.leadership.failovers
     has_failover = system.has_leader and system.has_failover_with(test.settings())
     expects_failover = has_failover and len(test.nodes) >= _MIN_NODES_FOR_FAILOVER
-    is_aimed = bool(test.nemesis) and test.profile in (None, ELECTIONS, MIX)
+    is_aimed = bool(test.nemesis) and results.profile in (UNSET, ELECTIONS, MIX)
     warnings = list_warnings(
         lacks_failover=expects_failover and is_aimed and not failovers,
-        has_explored=test.profile is not None,
+        has_explored=results.profile is not UNSET,
         points=None if results.points is UNSET else results.points,
     )
     if late := _list_nodes(results, KILLED_AFTER_S):

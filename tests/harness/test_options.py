@@ -63,7 +63,7 @@ def test_a_value_gets_from_a_flag_of_campaign_to_the_command_of_a_run(name):
 def test_a_value_gets_from_a_marker_through_the_stored_test_to_the_command_that_repeats_it(name):
     test = define_case(seed=1, **{name: example_of(name)})
     stored = msgspec.json.decode(msgspec.json.encode(test), type=Test)
-    cell, _ = parse_run_command(stored.command())
+    cell, _ = parse_run_command(format_command(stored))
     assert getattr(cell, name) == example_of(name)
     assert OPTIONS[name].flag not in format_command(define_case(seed=1))
 

@@ -4,50 +4,35 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.bypass import describe_bypass
-from splitbrain.harness.nemesis.history import Begun, Ended
+from splitbrain.harness.cluster.ledger import Downtime
 from splitbrain.harness.workloads import WORKLOADS
 
 BOTH = ("n1", "n2")
 
 
-def fault(name, nodes, begin=10, end=20, evidence=True, lost=None, **asked):
-    """Return the events of a fault that is known to be active from `begin` to `end`."""
-    begun = Begun(nodes=nodes, evidence={"seen": 1} if evidence else None)
-    steps = [
-        (begin - 2, "start", asked),
-        (begin, "start", begun),
-        (end, "stop", None),
-        (end + 2, "stop", Ended(lost=lost)),
-    ]
-    return [Event(time=time, type="info", process=NEMESIS, f=f"{f}-{name}", value=value) for time, f, value in steps]
+def down(nodes, begin=10, end=20):
+    return [Downtime(node, "killed", begin, end) for node in nodes]
 
 
-def is_bypass(faults, begin=12, end=13, f="write", value=1, outcome="ok", workload="register"):
-    operation = [
-        Event(time=time, type=kind, process=0, f=f, value=value) for time, kind in ((begin, "invoke"), (end, outcome))
-    ]
-    events = sorted([*faults, *operation], key=lambda event: event.time)
-    return describe_bypass(BOTH, events, WORKLOADS[workload]().is_update) is not None
+def is_bypass(downtime, begin=12, end=13, f="write", value=1, outcome="ok", workload="register"):
+    steps = ((begin, "invoke"), (end, outcome))
+    events = [Event(time=time * 10**9, type=kind, process=0, f=f, value=value) for time, kind in steps]
+    return describe_bypass(BOTH, downtime, events, WORKLOADS[workload]().is_update) is not None
 
 
 @pytest.mark.parametrize(
-    ("faults", "expected"),
+    ("downtime", "expected"),
     [
-        (fault("kill", BOTH), True),
-        (fault("pause", BOTH), True),
-        (fault("kill", ("n1",), end=15) + fault("pause", ("n2",), begin=11), True),
-        (fault("kill", ("n1",), end=12) + fault("pause", ("n2",)), False),
-        (fault("kill", ("n1",)), False),
-        (fault("kill", BOTH, role="router"), False),
-        (fault("kill", BOTH, evidence=False), False),
-        (fault("kill", BOTH, lost="restarted from outside"), False),
-        (fault("restart", BOTH), False),
+        (down(BOTH), True),
+        (down(["n1"], end=15) + down(["n2"], begin=11), True),
+        (down(["n1"], end=12) + down(["n2"]), False),
+        (down(["n1"]), False),
     ],
 )
-def test_all_processes_of_all_nodes_must_be_known_to_be_down(faults, expected):
-    assert is_bypass(faults) == expected
+def test_all_nodes_must_be_known_to_be_down(downtime, expected):
+    assert is_bypass(downtime) == expected
 
 
 @pytest.mark.parametrize(
@@ -63,4 +48,4 @@ def test_all_processes_of_all_nodes_must_be_known_to_be_down(faults, expected):
     ],
 )
 def test_only_an_update_that_begins_and_succeeds_meanwhile_counts(operation, expected):
-    assert is_bypass(fault("kill", BOTH), **operation) == expected
+    assert is_bypass(down(BOTH), **operation) == expected

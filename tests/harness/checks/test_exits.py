@@ -16,7 +16,7 @@ from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.environments.base import OutputRange
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, Excuse
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.replay.artefact import first_signature
@@ -28,6 +28,11 @@ from splitbrain.harness.testing.keywords import define_case
 from support.quirky_system import run_json, write_adapter
 
 ADAPTER = ExitPolicy.from_system(System())
+
+
+def excuse(node, begin=0, end=None, is_certain=True):
+    terms = {"checks": (EXITS, LOGS), "reason": "", "until": "", "begin": 0}
+    return Excuse(node=node, output=(begin, end), is_certain=is_certain, **terms)
 
 
 def judge_exit(status, policy=ADAPTER, lines=("ready", "panic: no space for key 7", "  at 0x7f00"), node="n1", pid=7):
@@ -84,8 +89,10 @@ def test_an_abort_for_lack_of_memory_is_no_crash():
 
 def test_a_crash_that_corrupted_data_may_explain_is_unknown_and_hides_no_other():
     doubtful, other = (Exit(node, decode_exit_status(7, -signal.SIGSEGV), 0, 1) for node in ("n1", "n2"))
-    assert check_exits([doubtful], ADAPTER, doubtful=[doubtful]).verdict is Verdict.UNKNOWN
-    assert check_exits([doubtful, other], ADAPTER, doubtful=[doubtful]).reason.startswith("n2 crashed")
+    assert check_exits([doubtful], ADAPTER, excuses=[excuse("n1", is_certain=False)]).verdict is Verdict.UNKNOWN
+    assert check_exits([doubtful, other], ADAPTER, excuses=[excuse("n1", is_certain=False)]).reason.startswith(
+        "n2 crashed"
+    )
 
 
 def test_a_signal_is_not_blamed_on_the_built_in_raft():
@@ -153,7 +160,7 @@ def test_each_matching_pattern_has_its_own_signature(tmp_path):
 def test_a_line_that_was_printed_during_a_disk_error_does_not_count(tmp_path):
     logs = write_logs(tmp_path, n1=b"ready\npanic: EIO\nready\n", n2=b"ready\n")
     verdicts = [
-        check_log_patterns(["panic"], logs, {node: [OutputRange(*part) for part in parts]}).verdict
+        check_log_patterns(["panic"], logs, [excuse(node, *part) for part in parts]).verdict
         for node, *parts in (("n1", (6, 17)), ("n1", (0, 6), (17, 23)), ("n2", (6, 17)), ("n1", (6, 17, False)))
     ]
     assert verdicts == [Verdict.VALID, Verdict.INVALID, Verdict.INVALID, Verdict.UNKNOWN]
@@ -163,7 +170,7 @@ def test_a_line_in_another_file_of_a_node_with_disk_errors_makes_the_verdict_unk
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "db.log").write_text("panic: EIO\n")
     logs = measure_logs(tmp_path, ["n1"], ["db.log"])
-    assert check_log_patterns(["panic"], logs, {"n1": [OutputRange(0, 1)]}).verdict is Verdict.UNKNOWN
+    assert check_log_patterns(["panic"], logs, [excuse("n1", 0, 1)]).verdict is Verdict.UNKNOWN
 
 
 def test_a_missing_log_makes_the_verdict_unknown(tmp_path):

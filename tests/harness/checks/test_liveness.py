@@ -8,6 +8,7 @@ from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY, Excuse
 from splitbrain.harness.nemesis.history import Begun, Ended
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.raft_impl import register
@@ -40,20 +41,29 @@ def judged(steps, tuning=None, **observations):
 
 
 @pytest.mark.parametrize(
-    ("node", "faults", "verdict"),
+    ("change", "verdict"),
     [
-        ("n1", [], "invalid"),
-        ("n1", fault("disk", 9, 12, kind="fail"), "valid"),
-        ("n1", fault("memory", 9, 12), "valid"),
-        ("n2", fault("disk", 9, 12, kind="fail"), "invalid"),
-        ("n1", fault("disk", 2, 4, kind="fail"), "invalid"),
-        ("n1", fault("disk", 12, 14, kind="fail"), "invalid"),
-        ("n1", fault("disk", 9, 12, kind="torn"), "invalid"),
-        ("n1", fault("partition", 9, 12), "invalid"),
+        ({}, "valid"),
+        ({"is_certain": False}, "unknown"),
+        ({"node": "n2"}, "invalid"),
+        ({"end": 9.5}, "invalid"),
+        ({"begin": 11.5}, "invalid"),
+        ({"checks": (LOGS, RECOVERY)}, "invalid"),
     ],
 )
-def test_only_a_fatal_fault_at_that_node_and_time_explains_an_exit(node, faults, verdict):
-    assert judged(faults, exits=[Exit(node, ProcessExit(7, 1), 10 * S, 11 * S)]).checks["exits"].verdict == verdict
+def test_only_an_excuse_for_that_node_time_and_check_explains_an_exit(change, verdict):
+    excuse = Excuse(**{"node": "n1", "checks": (EXITS,), "reason": "", "until": "", "begin": 9, "end": 12, **change})
+    results = judged([], exits=[Exit("n1", ProcessExit(7, 1), 10 * S, 11 * S)], excuses=[excuse])
+    assert results.checks["exits"].verdict == verdict
+    assert results.excuses[0].used_by == (() if verdict == "invalid" else (EXITS,))
+
+
+@pytest.mark.parametrize(("final_end_s", "verdict"), [(5, "unknown"), (9, "invalid")])
+def test_a_doubt_about_the_lasting_faults_does_not_excuse_the_final_phase(final_end_s, verdict):
+    doubt = Excuse(node=None, checks=(RECOVERY,), reason="", until="", begin=4, end=6, is_certain=False)
+    failures = {"unserved_under_lasting_faults": [1], "lasting_end_ns": 5 * S, "unrecovered": "n1 does not answer"}
+    results = judged([], **failures, final_end_ns=final_end_s * S, excuses=[doubt])
+    assert results.checks["recovery"].verdict == verdict
 
 
 @pytest.mark.parametrize("ending", [ProcessExit(7, 0), ProcessExit(7, 254), ProcessExit(7, 129, "SIGHUP")])

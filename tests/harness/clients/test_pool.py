@@ -235,7 +235,7 @@ def test_an_adapter_with_a_python_client_keeps_it_unless_the_option_is_given():
     class Built(Etcd):
         client_command = ("./client",)
 
-    assert find_client_command(Declared) == ClientCommand(("./client", "--fast"), str(ROOT / "tests/harness/systems"))
+    assert find_client_command(Declared) == ClientCommand(("./client", "--fast"), str(ROOT / "tests/harness/clients"))
     assert [find_client_command(system) for system in (Python, Older, Etcd)] == [None] * 3
     assert find_client_command(Built).words == ("./client",)
     assert find_client_command(Python, "java 'My Client'") == ClientCommand(("java", "My Client"))

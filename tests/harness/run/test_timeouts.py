@@ -15,6 +15,7 @@ from splitbrain import System
 from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.cli import call
+from splitbrain.harness.definition import format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import to_arguments
 from splitbrain.harness.replay.artefact import build_artefact, build_replay_test
@@ -33,8 +34,8 @@ def test_options_override_the_adapter_and_only_differences_are_printed(tmp_path)
     assert test.timeouts == Timeouts(3, 90, 60, 0.5, 2)
     adapter.unlink()  # a stored record must do without it
     stored = msgspec.json.decode(msgspec.json.encode(test), type=Test)
-    assert [word for word in stored.command().split() if word.endswith("-timeout")] == ["--recovery-timeout"]
-    assert parse_run_command(stored.command())[0].recovery_timeout == 60
+    assert [word for word in format_command(stored).split() if word.endswith("-timeout")] == ["--recovery-timeout"]
+    assert parse_run_command(format_command(stored))[0].recovery_timeout == 60
     assert build_replay_test(build_artefact(stored, None, []), "local", 0).timeouts == test.timeouts
 
 

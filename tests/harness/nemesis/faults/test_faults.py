@@ -13,11 +13,13 @@ from msgspec.structs import fields
 
 from splitbrain.harness.agent.measurements import ClockShift
 from splitbrain.harness.agent.network.shaping import Traffic
-from splitbrain.harness.environments.base import ClockSetting, DiskSetting
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import ClockSetting, DiskSetting, NodeObservation
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.clock import random_bump_ms, random_drift, random_skew_ms
 from splitbrain.harness.nemesis.grudges import SHAPES
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError
+from splitbrain.harness.systems.base import System
 from support.synthetic_clusters import (
     FIVE,
     calm,
@@ -167,13 +169,25 @@ def test_clocks_jump_and_drift_in_both_directions():
 class RecordingEnvironment:
     """An environment that only remembers what it was told to do."""
 
-    has_processes = False
+    has_processes, is_simulated = False, True
 
     def __init__(self):
         self.done = []
 
     async def on_all(self, nodes, action):
         return {node: await action(node) for node in nodes}
+
+    def now_ns(self):
+        return 0
+
+    async def observe(self, node):
+        return NodeObservation()
+
+    async def unexpected_exits(self, node):
+        return ()
+
+    async def count_printed_bytes(self, node):
+        return 0
 
     def __getattr__(self, verb):
         async def do(*arguments):
@@ -184,10 +198,10 @@ class RecordingEnvironment:
 
 
 def done_by(step):
-    """Return what `step(environment)` does."""
+    """Return what `step(cluster)` does."""
     environment = RecordingEnvironment()
     with pytest.raises(StopIteration):
-        step(environment).send(None)
+        step(Cluster(environment, System())).send(None)
     return environment.done
 
 

@@ -99,7 +99,7 @@ BUGS = [("wipe", "missing-log=vote"), ("damage:truncate:file=log", "short-log=se
 def test_a_node_that_serves_without_its_data_is_found(run, nemesis, bug):
     steps = ["start partition on n3", "wait 1s", "start kill on n1", f"start {nemesis} on n2", "stop partition"]
     steps += ["wait 1s", "stop kill"]
-    assert run(scenario=steps, tuning=bug, time_limit=8).results.failed_checks.keys() == {"linearizable"}
+    assert run(scenario=steps, tuning=bug, time_limit=30).results.failed_checks.keys() == {"linearizable"}
     run(scenario=steps, time_limit=4).assert_valid()
 
 

@@ -7,13 +7,13 @@ import asyncio
 import pytest
 
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.base import DiskSetting
+from splitbrain.harness.environments.base import DiskSetting, NodeObservation
 from splitbrain.harness.nemesis.faults.disk import FaultyDisks
 from splitbrain.harness.systems.base import System
 
 
 class RecordingNodes:
-    has_processes = True
+    has_processes, is_simulated, nodes = True, False, ("n1", "n2")
 
     def __init__(self):
         self.steps = []
@@ -26,6 +26,12 @@ class RecordingNodes:
         if node == "n1" and setting.volatile:
             assert not setting.sync_error
             self.steps.append("stall" if setting.sync_delay_ms > 1000 else "let one sync succeed")
+
+    def now_ns(self):
+        return 0
+
+    async def observe(self, node):
+        return NodeObservation()
 
     async def sleep(self, seconds):
         pass
