@@ -77,6 +77,8 @@ def define(
     if errors := options.find_option_problems(values, test_options.env):
         raise UsageError("; ".join([*errors, *find_seed_problems(seed)]))
     system, nodes = SYSTEMS.find(test_options.system), _select_nodes(test_options, given)
+    if "nodes" in given and test_options.nodes != len(nodes):
+        say(f"--nodes {test_options.nodes} is not used: --hosts names {len(nodes)} nodes")
     offered = ask_client(system, values, say)
     workload = select_workload(system, test_options.workload, offered)
     knows_leadership = declares(system, "has_leader") or declares(system, "status")

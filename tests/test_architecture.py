@@ -246,6 +246,22 @@ def test_checks_know_nothing_of_how_a_test_is_run():
     assert [name for name in imports_of("checks") if name.startswith("run.")] == []
 
 
+def test_checks_name_no_fault():
+    assert [name for name in imports_of("checks") if name.startswith("nemesis.faults")] == []
+
+
+def test_faults_stop_and_start_nodes_through_the_cluster_so_that_it_records_their_downtime():
+    primitives = tuple(f"environment.{name}" for name in ("start", "stop", "kill", "pause", "resume"))
+    paths = [*(ROOT / "harness/nemesis").rglob("*.py"), *(ROOT / "harness/cluster").glob("*.py")]
+    users = {
+        name_of(path)
+        for path in paths
+        for node in nodes_of(path)
+        if isinstance(node, ast.Attribute) and ast.unparse(node).endswith(primitives)
+    }
+    assert users == {"harness/cluster/nodes.py"}
+
+
 @pytest.mark.parametrize("index", range(len(LAYERS) - 1), ids=LAYERS[:-1])
 def test_the_folders_below_the_nemesis_are_layers(index):
     assert {name.partition(".")[0] for name in imports_of(LAYERS[index])}.isdisjoint(LAYERS[index + 1 :])

@@ -109,9 +109,9 @@ class Requests:
     def _is_required(self, spec: NemesisSpec) -> bool:
         """Return whether the user has named the fault, or `all` would inject it on a machine that lacks nothing."""
         test, fault = self._test, fault_type(spec.name)
-        if spec.named and test.names_fault(spec.name):
+        if spec.named and spec.name not in (test.optional_faults or ()):
             return True
-        if test.explore or fault.is_triggered or spec.name in self._unused:  # a trigger may never fire
+        if test.explore or fault.is_triggered:  # a trigger may never fire
             return False
         lacking = missing_capabilities(SYSTEMS.find(test.system), test.clock, list_layers(test))
         offered = self._observations.offered or ENVIRONMENTS[test.environment].capabilities
@@ -120,16 +120,17 @@ class Requests:
     # -- profiles and layers
 
     def _list_profiles(self) -> Iterator[Request]:
-        """Yield the requested profiles. If the seed's own did not happen, but faults did, the run was one of `mix`."""
+        """Yield the requested profiles. If random faults replaced the seed's own, the run was one of `mix`."""
         test = self._test
         if not test.explore or test.profile is None:
             return
         own, named, situation = self._describe_profile(test.profile), test.explore.profiles, find_situation(test)
         happened = {own.name: own}
         if not own.count:
-            self.profile = profiles.MIX if self._counted else None
+            is_replaced = f"{PROFILE} {own.name}" in self.skipped
+            self.profile = None if not self._counted else profiles.MIX if is_replaced else own.name
             self.skipped |= {f"{PROFILE} {own.name}": own.skipped} if own.skipped else {}
-            if self._counted and profiles.MIX not in named:  # it lacks faults that a named `mix` must have
+            if self.profile == profiles.MIX and profiles.MIX not in named:  # it lacks faults that a named one must have
                 happened[profiles.MIX] = Request(PROFILE, profiles.MIX, False, 1, f"random faults, not {own.name}")
         if own.name in profiles.POINT_PROFILES and profiles.POINTS in named:
             happened[profiles.POINTS] = replace(own, name=profiles.POINTS)

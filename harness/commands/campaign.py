@@ -285,6 +285,8 @@ def _create_executor(name: str, scheduler: str | None, plan: Plan, terminal: Ter
     except ImportError as error:
         raise UsageError(f"--engine dask: {missing_package(error) or error}") from error
 
+    if plan.jobs > 1:
+        terminal.say("--jobs has no effect with dask, where each thread of a worker takes one run")
     terminal.say(f"connecting to the scheduler at {scheduler}")
     return connect(scheduler, keep_all_files=plan.keep.valid != "failures", say=terminal.say)
 

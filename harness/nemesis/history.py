@@ -193,12 +193,6 @@ class RecordedFault(Struct, frozen=True):
         return None if stop is None or stop.error is not None or isinstance(stop.outcome, Continued) else stop
 
     @property
-    def final_evidence(self) -> Evidence | None:
-        """The evidence with which the fault ended; None if it has not."""
-        outcome = self.ended and self.ended.outcome
-        return outcome.evidence if isinstance(outcome, Ended) else None
-
-    @property
     def undo_error(self) -> str | None:
         """The error of the last attempt to end it; None if that succeeded, or if there was none."""
         return None if self.stop is None else self.stop.error

@@ -9,19 +9,11 @@ Two tasks per worker thread are in flight, so that no worker is idle. More would
 
 from __future__ import annotations
 
-import json
 import logging
-import os
-import re
-import site
-import subprocess
-import sys
 import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
-from functools import cache
-from inspect import getfile
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -29,6 +21,7 @@ import msgspec
 from distributed import Client, Future, as_completed, get_worker
 from distributed.client import ClosedClientError, WorkerStartTimeoutError
 
+from splitbrain.harness.campaign.pools.code import identify_code
 from splitbrain.harness.campaign.pools.exits import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.campaign.pools.local import ChildProcesses, RunLimits, Task, run_task
 from splitbrain.harness.campaign.prune.retention import RESULT_FILES
@@ -42,13 +35,8 @@ from splitbrain.harness.run import violation_marker
 from splitbrain.harness.run.violation_marker import CheckState
 from splitbrain.harness.store import CHECK_STATE, Say, save
 from splitbrain.harness.stored_runs.files import Assignment
-from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
-from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.program import digest_files, find_program_files, list_programs
-from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.version import VERSION
-from splitbrain.harness.workloads import WORKLOADS
 
 _SCRATCH_PREFIX = "splitbrain-worker-"
 _CONNECT_TIMEOUT_S = 20
@@ -115,7 +103,7 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
             key = f"{task.assignment.campaign}/{task.run.name}"
             in_flight[key] = task
             sweeps = read_sweeps(task.store) if is_exploring(task.assignment.cell.nemesis) else {}
-            code = _identify_code(task.assignment.campaign, task.assignment.cell)
+            code = identify_code(task.assignment.campaign, task.assignment.cell)
             arguments = (task.assignment, task.limits, keep_all_files, msgspec.msgpack.encode(sweeps), code)
             with _translate_scheduler_errors(client):
                 submitted[key] = client.submit(run_remotely, *arguments, key=key, retries=0)
@@ -151,7 +139,7 @@ def _translate_scheduler_errors(client: Client) -> Iterator[None]:
 
 def run_remotely(assignment: Assignment, limits: RunLimits, keep_all: bool, sweeps: bytes, code: set[Any]) -> bytes:
     """Execute a run on a worker, and return it packed. Also removes scratch directories that dead workers left."""
-    if names := sorted({name for name, _ in code - _identify_code(assignment.campaign, assignment.cell)}):
+    if names := sorted({name for name, _ in code - identify_code(assignment.campaign, assignment.cell)}):
         raise UsageError(f"its copy of {', '.join(names)} is missing or differs from the campaign's")
     remove_abandoned(_SCRATCH_PREFIX)
     scratch = ScratchDirectory(_SCRATCH_PREFIX)
@@ -238,35 +226,3 @@ def _get_worker_processes() -> ChildProcesses:
 
 def _get_version() -> str:
     return VERSION
-
-
-@cache
-def _identify_code(campaign: str, cell: Cell) -> set[tuple[str, str]]:
-    """Return the name and the checksum of each file that `_list_code` finds, once per campaign. Raises `UsageError`."""
-    if cell.system in SYSTEMS and (cell.workload or "register") in WORKLOADS and not cell.client:
-        return {("splitbrain", VERSION)}
-    # A new process, because a worker outlives campaigns and would keep the modules that it has imported.
-    command = [sys.executable, "-P", "-m", __name__, cell.system, cell.workload or "register", cell.client or ""]
-    if (done := subprocess.run(command, input="", capture_output=True, text=True, timeout=300, check=False)).returncode:
-        raise UsageError(done.stderr.strip().rpartition("\n")[2].split(": ", 1)[-1])
-    digests = json.loads(done.stdout.splitlines()[-1])
-    return {("splitbrain", VERSION), *((Path(path).name, digest) for path, digest in digests.items())}
-
-
-def _list_code(system: str, workload: str, client: str) -> list[str]:
-    """Return the user's code, its programs, and the files beside it that it reads to describe the nodes."""
-    opened: list[Any] = []
-    sys.addaudithook(lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & os.O_WRONLY else ()))
-    classes = (adapter := SYSTEMS.find(system)), WORKLOADS.find(workload)
-    code = [system, *(getfile(cls) for cls in classes if not cls.__module__.startswith("splitbrain."))]
-    homes = {Path.cwd(), *(Path(file).resolve().parent for file in code)} - {Path("/")}
-    code += () if system in SYSTEMS else list_programs(adapter)[1]
-    if command := find_client_command(adapter, client):
-        code += find_program_files(command.words, command.directory or "")
-    read = (Path(re.sub(r"__pycache__/([^.]+).*", r"\1.py", str(path))).absolute() for path in opened[:])
-    installed = {Path(os.__file__).parent, Path(__file__).parents[3], *map(Path, site.getsitepackages())}
-    return code + [str(path) for path in read if homes & {*path.parents} and not installed & {*path.parents}]
-
-
-if __name__ == "__main__":
-    sys.stdout.write("\n" + json.dumps(digest_files(_list_code(*sys.argv[1:]))))

@@ -230,7 +230,7 @@ def test_a_worker_runs_a_task_only_with_the_campaigns_files(tmp_path, monkeypatc
 
     cell = Cell(env="local", system="kv.py", workload="load.py", client="python3 client.py")
     monkeypatch.chdir(write_project(tmp_path / "home"))
-    code = dask._identify_code.__wrapped__("c", cell)
+    code = dask.identify_code.__wrapped__("c", cell)
     monkeypatch.chdir(write_project(tmp_path / "worker"))
     with Path(edited).open("a") as file:
         file.write("# edited\n")

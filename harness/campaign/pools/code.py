@@ -1,0 +1,54 @@
+"""Identify the code that a cell tests, so that a campaign can tell whether a worker has the same."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import site
+import subprocess
+import sys
+from functools import cache
+from inspect import getfile
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.program import digest_files, find_program_files, list_programs
+from splitbrain.harness.systems.support import find_client_command
+from splitbrain.harness.version import VERSION
+from splitbrain.harness.workloads import WORKLOADS
+
+
+@cache
+def identify_code(campaign: str, cell: Cell) -> set[tuple[str, str]]:
+    """Return the name and the checksum of each file that `_list_code` finds, once per campaign. Raises `UsageError`."""
+    if cell.system in SYSTEMS and (cell.workload or "register") in WORKLOADS and not cell.client:
+        return {("splitbrain", VERSION)}
+    # A new process, because a worker outlives campaigns and would keep the modules that it has imported.
+    command = [sys.executable, "-P", "-m", __name__, cell.system, cell.workload or "register", cell.client or ""]
+    if (done := subprocess.run(command, input="", capture_output=True, text=True, timeout=300, check=False)).returncode:
+        raise UsageError(done.stderr.strip().rpartition("\n")[2].split(": ", 1)[-1])
+    digests = json.loads(done.stdout.splitlines()[-1])
+    return {("splitbrain", VERSION), *((Path(path).name, digest) for path, digest in digests.items())}
+
+
+def _list_code(system: str, workload: str, client: str) -> list[str]:
+    """Return the user's code, its programs, and the files beside it that it reads to describe the nodes."""
+    opened: list[Any] = []
+    sys.addaudithook(lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & os.O_WRONLY else ()))
+    classes = (adapter := SYSTEMS.find(system)), WORKLOADS.find(workload)
+    code = [system, *(getfile(cls) for cls in classes if not cls.__module__.startswith("splitbrain."))]
+    homes = {Path.cwd(), *(Path(file).resolve().parent for file in code)} - {Path("/")}
+    code += () if system in SYSTEMS else list_programs(adapter)[1]
+    if command := find_client_command(adapter, client):
+        code += find_program_files(command.words, command.directory or "")
+    read = (Path(re.sub(r"__pycache__/([^.]+).*", r"\1.py", str(path))).absolute() for path in opened[:])
+    installed = {Path(os.__file__).parent, Path(__file__).parents[3], *map(Path, site.getsitepackages())}
+    return code + [str(path) for path in read if homes & {*path.parents} and not installed & {*path.parents}]
+
+
+if __name__ == "__main__":
+    sys.stdout.write("\n" + json.dumps(digest_files(_list_code(*sys.argv[1:]))))
