@@ -188,11 +188,10 @@ class Cluster(LiveNodes):
     async def list_lost(self, nodes: Sequence[Node]) -> list[Node]:
         """Return those of the nodes that have exited, and that only the harness would start again.
 
-        Systemd or a container engine may restart a node that the harness did not create. Simulated runs must repeat
-        exactly, and waiting costs little.
+        Systemd or a container engine may restart a node that the harness did not create.
         """
         environment = self.environment
-        if environment.is_simulated or environment.is_formed or self.system.service is not None:
+        if not environment.policy.watches_exits or environment.is_formed or self.system.service is not None:
             return []
         # While any role of the node runs, it may be the one that `status` asks, and may still be starting.
         stopped = [node for node in nodes if (await environment.observe(node)).pid is None]

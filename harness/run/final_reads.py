@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
-from itertools import takewhile
+from itertools import cycle, takewhile
 
 import msgspec
 
-from splitbrain.checkers.history import NEMESIS, Event, Key
+from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.harness.checks.coverage import find_last_error
 from splitbrain.harness.checks.exits import ExitPolicy
@@ -134,9 +134,12 @@ class FinalReads(msgspec.Struct, frozen=True):
         recorder, workload, exit_count = self.recorder, self.workload, len(self.cluster.exits.seen)
         keys, first_index = self._list_keys(), len(recorder.events())
         unserved: Sequence[Key] = keys
+        working = self._list_client_nodes().difference(self.cluster.ledger.list_excused(RECOVERY))
+        # An excused node need not answer. But every other attempt has all clients, which a custom workload may need.
+        choices = cycle([working, None] if working and working != self._list_client_nodes() else [None])
         while unserved:
-            began_ns = self._now_ns()
-            await self.driver.drive(workload.final_generator(unserved, self.pace))
+            began_ns, generator = self._now_ns(), workload.final_generator(unserved, self.pace)
+            await self.driver.drive(self._restrict(generator, nodes) if (nodes := next(choices)) else generator)
             unserved = workload.unserved(keys, recorder.events(first_index))
             if self._now_ns() >= deadline_ns or (unserved and await self._poll_exits(exit_count)):
                 return workload.starved(keys, recorder.events(first_index))
@@ -159,20 +162,21 @@ class FinalReads(msgspec.Struct, frozen=True):
         while True:
             began_ns = self._now_ns()
             for node in [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]:
-                await self.driver.drive(self._restrict(self.workload.final_generator(keys, self.pace), node))
+                await self.driver.drive(self._restrict(self.workload.final_generator(keys, self.pace), [node]))
             silent = [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]
             failed = [event for event in self.recorder.events(first_index) if event.f in shared]
-            broken = [node for node in silent if node in cluster.served_ns and node in map(self._find_node, failed)]
+            asked = {self._find_node(event.process) for event in failed}
+            broken = [node for node in silent if node in cluster.served_ns and node in asked]
             if not broken or self._now_ns() >= deadline_ns or await self._poll_exits(exit_count):
                 break
             for thread, worker in enumerate(self.workers):
-                if self.test.nodes[thread % len(self.test.nodes)] in broken:
+                if self._find_node(thread) in broken:
                     worker.close()  # the client may be stuck on a connection from before the faults
             await self._pause_since(began_ns)
         observations.silent = [] if cluster.has_status or broken else silent
         if not broken:
             return None
-        error = short(str(find_last_error([event for event in failed if self._find_node(event) in broken])))
+        error = short(str(find_last_error([event for event in failed if self._find_node(event.process) in broken])))
         message = (
             f"the clients of {', '.join(broken)} succeeded before the faults, but no longer do; last error: {error}"
         )
@@ -184,7 +188,9 @@ class FinalReads(msgspec.Struct, frozen=True):
         That shows before the faults: some node's clients never succeed, or never with some operation.
         """
         earlier = takewhile(lambda event: event.process != NEMESIS, self.recorder.events())
-        outcomes = {(self._find_node(event), event.f, is_answer(event)) for event in earlier if event.type != "invoke"}
+        outcomes = {
+            (self._find_node(event.process), event.f, is_answer(event)) for event in earlier if event.type != "invoke"
+        }
         answered = {(node, f) for node, f, is_answered in outcomes if is_answered}
         serving = {node for node, _ in answered}
         if len(serving) < 2 or serving != {node for node, _, _ in outcomes}:
@@ -192,16 +198,16 @@ class FinalReads(msgspec.Struct, frozen=True):
         common = {f for f, count in Counter(f for _, f in answered).items() if count > 1}
         return {*common, *self.workload.reads} - {f for node, f, _ in outcomes if (node, f) not in answered}
 
-    def _restrict(self, generator: Generator, node: Node) -> Generator:
-        """Return the generator on the threads of the node's clients."""
-        threads = range(self.test.nodes.index(node), self.test.concurrency, len(self.test.nodes))
+    def _restrict(self, generator: Generator, nodes: Collection[Node]) -> Generator:
+        """Return the generator on the threads of these nodes' clients."""
+        threads = {thread for thread in range(self.test.concurrency) if self._find_node(thread) in nodes}
         return OnThreads("clients", threads.__contains__, _WhilePossible(generator))
 
     def _list_client_nodes(self) -> set[Node]:
         return {*self.test.nodes[: self.test.concurrency]}
 
-    def _find_node(self, event: Event) -> Node:
-        return self.test.nodes[int(event.process) % self.test.concurrency % len(self.test.nodes)]
+    def _find_node(self, process: Process) -> Node:
+        return self.test.nodes[int(process) % self.test.concurrency % len(self.test.nodes)]
 
     async def _poll_exits(self, count: int = 0) -> list[Node]:
         """Return the nodes that should run, but have exited after the first `count` exits."""

@@ -126,14 +126,12 @@ def play(directory, fault, defect, env="sim", system="Matrix"):
     directory.mkdir(exist_ok=True)
     scenario, run_directory = directory / "scenario.toml", directory / env
     scenario.write_text(f"steps = {json.dumps(list_steps(fault, defect))}")
-    # The harness waits out this limit for a deaf node, and in the simulator for a dead one too.
-    recovery_s = {("sim", "crash"): 0.5, ("sim", "deaf"): 3, ("local", "deaf"): 2}.get((env, defect), 20)
+    # The harness waits out this limit for a deaf node.
+    recovery_s = 3 if defect == "deaf" else 20
     options = ["--system", f"{ADAPTER}:{system}", "--tuning", f"defect={defect}", "--scenario", scenario]
     options += ["--nodes", 3, "--concurrency", 3, "--rate", 20, "--time-limit", 0.1, "--seed", 1]
     options += ["--recovery-timeout", recovery_s, "--directory", run_directory]
     if env == "sim":
-        if defect == "deaf":  # final reads go to random nodes, so there must be time for several
-            options += ["--operation-timeout", 0.3]
         if reason := simulator.why_unavailable():
             pytest.skip(reason)
         if simulate(*options) == REFUSED:
