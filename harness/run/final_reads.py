@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
-from itertools import cycle, takewhile
+from itertools import cycle, filterfalse, takewhile
 
 import msgspec
 
@@ -154,10 +154,12 @@ class FinalReads(msgspec.Struct, frozen=True):
     ) -> Problem | None:
         """Repeat final operations at the nodes that have answered none. Return the problem if one should, but does not.
 
-        If only the leader may serve, silence is no problem, but it is recorded unless `status` vouches for the node.
+        If only the leader may serve, or the node is excused, silence is no problem. But it is recorded unless `status`
+        vouches for the node.
         """
         cluster, keys, first_index = self.cluster, self._list_keys()[-1:], len(self.recorder.events())
-        shared, nodes = self._list_shared_operations(), self._list_client_nodes().intersection(cluster.list_required())
+        shared, required = self._list_shared_operations(), cluster.served_ns.keys() & cluster.list_required()
+        nodes = filterfalse(cluster.ledger.is_down, self._list_client_nodes().difference(observations.absent))
         silent = sorted(nodes) if keys and (shared or not cluster.has_status) else []
         while True:
             began_ns = self._now_ns()
@@ -166,7 +168,7 @@ class FinalReads(msgspec.Struct, frozen=True):
             silent = [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]
             failed = [event for event in self.recorder.events(first_index) if event.f in shared]
             asked = {self._find_node(event.process) for event in failed}
-            broken = [node for node in silent if node in cluster.served_ns and node in asked]
+            broken = [node for node in silent if node in required and node in asked]
             if not broken or self._now_ns() >= deadline_ns or await self._poll_exits(exit_count):
                 break
             for thread, worker in enumerate(self.workers):
