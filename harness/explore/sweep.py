@@ -35,8 +35,8 @@ _LAST_RANK = 3
 _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
 
-_PASSES_TO_FORGET = 3
-"""A bug may not show every time, and an episode may miss its point."""
+_PASSES_TO_FORGET: Mapping[Crash, int] = {KILL: 3, "lose": 3, "torn": 10}
+"""A bug may not show every time, least of all after a torn write, and an episode may miss its point."""
 
 _FAILURES_PER_RANK = 3
 """A kind of crash that has failed at this many points probably fails anywhere, and loses a rank."""
@@ -129,7 +129,7 @@ class Sweep(Struct):
     def note_outcome(self, crash: Failure, has_failed: bool) -> None:
         """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""
         earlier = [replace(other, passes=other.passes + 1) for other in self.failures if str(other) == str(crash)]
-        kept = [crash] if has_failed else [other for other in earlier if other.passes < _PASSES_TO_FORGET]
+        kept = [crash] if has_failed else [other for other in earlier if other.passes < _PASSES_TO_FORGET[crash.crash]]
         self.failures = [*(other for other in self.failures if str(other) != str(crash)), *kept]
 
     def merge(self, other: Sweep) -> None:

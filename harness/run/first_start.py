@@ -30,7 +30,7 @@ def run_first_starts(
     environment: Environment,
     system: System,
     directory: RunDirectory,
-    renew: Callable[[], tuple[Environment, System]],
+    renew: Callable[[int], tuple[Environment, System]],
 ) -> Results:
     """Do what `runner.run` does, on new clusters from `renew`, until one fails or the time limit has passed."""
     kept, now_ns = {DEFINITION, *(path.name for path in directory.path.iterdir())}, environment.now_ns
@@ -54,7 +54,7 @@ def run_first_starts(
         if is_over:
             break
         _remove_files(directory.path, kept)
-        environment, system = renew()
+        environment, system = renew(number)
     results = replace(results, points=points) if points else results
     save_results(test, results, events, directory, environment.say)
     return results

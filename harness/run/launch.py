@@ -17,6 +17,7 @@ from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.environment import create_environment
 from splitbrain.harness.run.first_start import run_first_starts
 from splitbrain.harness.run.runner import run
+from splitbrain.harness.seeds import SEED_ATTRIBUTE
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.swarm import describe_profile
 from splitbrain.harness.systems.base import System
@@ -66,8 +67,9 @@ def run_test(
         return run(test, environment, system, directory, issued, run_again)
 
 
-def _renew(test: Test, clock_base: str, directory: RunDirectory, say: Say) -> tuple[Environment, System]:
+def _renew(test: Test, clock_base: str, directory: RunDirectory, say: Say, number: int) -> tuple[Environment, System]:
     settle_timeouts(test, system := test.new_system(clock_base))
+    vars(system)[SEED_ATTRIBUTE] = f"{test.seed}/{number}"  # or every cluster would have the same torn writes
     return create_environment(test, system, directory.path, say), system
 
 

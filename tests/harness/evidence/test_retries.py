@@ -81,7 +81,7 @@ def list_retries(results):
 @pytest.mark.parametrize("bug", PROFILES)
 def test_an_unfixed_point_is_retried_first_and_named_when_it_is_avoided(store):
     (point,) = (failure["point"] for failure in store.edit_failures())
-    code, out, (retry, later) = store.run_campaign("next", "2..3")  # the seed decides what a torn write leaves
+    code, out, (retry, later) = store.run_campaign("next", "2..3")
     assert (code, retry["verdict"], list_points(retry), list_retries(retry)) == (1, "invalid", [point], [1])
     (warning,) = (text for topic, text in later["warnings"].items() if topic.startswith("avoided"))
     assert (point in list_points(later), point in warning, warning in out) == (False, True, True)
@@ -89,7 +89,7 @@ def test_an_unfixed_point_is_retried_first_and_named_when_it_is_avoided(store):
 
 @pytest.mark.parametrize(("bug", "is_removed"), [("unlink", False), ("identity", True)])
 def test_a_fixed_point_is_forgotten_once_its_last_retry_has_passed(store, is_removed):
-    (failure,) = store.edit_failures(passes=2)
+    (failure,) = store.edit_failures(passes=9)
     store.release("none")
     code, out, (results,) = store.run_campaign("next", "2..2")
     assert (code, list_retries(results), store.edit_failures()) == (0, [1], []), out

@@ -115,3 +115,12 @@ def test_a_file_that_cannot_be_used_is_reported_once_and_left_alone(tmp_path, da
         with memory.open() as sweep:
             hits += play(sweep, 1)
     assert (len(notices), len(set(hits)), path.read_text()) == (1, 2, "{")
+
+
+@pytest.mark.parametrize(("crash", "passes"), [("kill", 3), ("lose", 3), ("torn", 10)])
+def test_a_failure_is_forgotten_later_if_its_crash_is_random(crash, passes):
+    (sweep := Sweep()).note_outcome(failure := Failure("p", POINTS[0], crash, 1, 1), has_failed=True)
+    for _ in range(passes):
+        assert sweep.failures
+        sweep.note_outcome(failure, has_failed=False)
+    assert not sweep.failures
