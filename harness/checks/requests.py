@@ -38,14 +38,11 @@ class Requests:
     ) -> None:
         self._test, self._observations, self._events = test, observations, events
         # A fault that the user has named needs evidence, whatever the program does.
-        self._unused = {
-            name: reason
-            for name, reason in observations.unused.items()
-            if not test.names_fault(name) and any(row.fault == name for row in faults)
-            if not any(row.fault == name and (row.evidence or row.trouble) for row in faults)
-        }
+        unused = {name: reason for name, reason in observations.unused.items() if not test.names_fault(name)}
+        self.faults = [row for row in faults if row.fault not in unused or row.proved or row.trouble or row.lost]
+        dropped = {row.fault for row in faults} - {row.fault for row in self.faults}
+        self._unused = {name: reason for name, reason in unused.items() if name in dropped}
         self.skipped = {**observations.skipped, **self._unused}
-        self.faults = [row for row in faults if row.fault not in self._unused]
         self._counted = [
             fault
             for fault, row in zip(recorded_faults(events), faults, strict=True)

@@ -16,7 +16,7 @@ MONOTONIC, LIBFAKETIME = "monotonic", "libfaketime"
 
 CLOCKS = ("node", MONOTONIC, LIBFAKETIME)
 
-NO_CLOCK_READ = "no node ever read a clock"
+NO_CLOCK_READ = "no node read a clock, except while it started"
 
 
 def format_offset(setting: ClockSetting) -> str:

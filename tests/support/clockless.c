@@ -1,9 +1,10 @@
-/* Durable registers that never read a clock, which no Python program can avoid. Speaks as flawed_cluster.py does. */
+/* Durable registers that read a clock only when they start, as most runtimes do. Speaks as flawed_cluster.py does. */
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 static void store(const char *path, const char *value) {
@@ -15,6 +16,7 @@ static void store(const char *path, const char *value) {
 int main(int count, char **arguments) {
     int one = 1, listener = socket(AF_INET, SOCK_STREAM, 0);
     struct sockaddr_in address = {AF_INET, htons(atoi(arguments[1]))};
+    srand(time(0));
     setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one);
     if (bind(listener, (void *)&address, sizeof address) || listen(listener, 64)) return 1;
     for (;;) {

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import math
 import struct
+import threading
 from collections.abc import Callable
 from functools import partial
 
@@ -13,6 +15,7 @@ from .deadlines import TimedCalls, read_deadline, repeat_with_true_deadline
 from .installer import DUP, PAGE_DESCRIPTOR, STUB_ADDRESS, StubInstaller, name_program
 from .page import PAGE_SIZE, REALTIME, WALL_CLOCKS, SharedPage
 from .pending import PendingDeadlines
+from .skew import STARTUP_S
 from .tracee import write_memory
 from .vdso import Vdso
 
@@ -38,7 +41,22 @@ class ClockLayer:
         self._timed_calls = TimedCalls(self.page.skewed_clocks)
         self._limitations: set[str] = set()
         self._pending = PendingDeadlines(self.page, self._limitations.add)
-        self._was_skewed = False
+        self._was_skewed = self._was_read = False
+        self._startup: threading.Timer | None = None
+        self._startup_reads = 0.0
+
+    @property
+    def was_read(self) -> bool:
+        """Whether the node has read a clock other than in the start-up of a launch."""
+        return self._was_read or self.page.count_reads() > self._startup_reads
+
+    def note_launch(self) -> None:
+        if self._startup is not None:
+            self._startup.cancel()
+        self._was_read, self._startup_reads = self.was_read, math.inf
+        self._startup = threading.Timer(STARTUP_S, lambda: setattr(self, "_startup_reads", self.page.count_reads()))
+        self._startup.daemon = True
+        self._startup.start()
 
     def set_clock(self, **setting: float) -> None:
         """Skew the clocks as `SharedPage.set_clock` does, and correct the pending waits and timers."""

@@ -118,7 +118,7 @@ class SharedPage:
             self._page.kinds[clock] = _SKEWED_MONOTONIC_CLOCK if skews_monotonic else _MONOTONIC_CLOCK
         self.skewed_clocks = WALL_CLOCKS + (MONOTONIC_CLOCKS if skews_monotonic else ())
         self.current = Generation(0, dict.fromkeys(self.skewed_clocks, Skew()))
-        self._start_ns, self._was_read = 0, False
+        self._start_ns = self._earlier_reads = 0
         self.set_clock()
 
     def set_clock(self, offset_ms: float = 0.0, rate: float = 1.0, strobe_ms: float = 0.0) -> None:
@@ -142,16 +142,16 @@ class SharedPage:
                 skews[clock] = Skew(now_ns, self.current.skews[clock].show(now_ns) - now_ns, drift)
         self._publish({clock: skews[_BASE_CLOCKS.get(clock, clock)] for clock in self.skewed_clocks})
 
-    @property
-    def was_read(self) -> bool:
-        """Whether the node has ever read a clock, with any setting."""
-        return self._was_read or any(setting.wall_reads or setting.monotonic_reads for setting in self._page.settings)
+    def count_reads(self) -> int:
+        """Return how often the node has read a clock, with any setting."""
+        return self._earlier_reads + sum(int(one.wall_reads + one.monotonic_reads) for one in self._page.settings)
 
     def _publish(self, skews: dict[int, Skew]) -> None:
-        self._was_read = self.was_read  # the oldest setting is about to be overwritten
         setting, number = _Setting(), self.current.number + 1
         for clock, skew in skews.items():
             setting.skews[clock][:] = skew
+        oldest = self._page.settings[number % _SETTING_COUNT]
+        self._earlier_reads += oldest.wall_reads + oldest.monotonic_reads
         self._page.settings[number % _SETTING_COUNT] = setting
         self.current = Generation(number, skews)
         self._page.generation = number

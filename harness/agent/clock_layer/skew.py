@@ -6,6 +6,8 @@ from typing import NamedTuple
 
 NS_PER_S = 10**9
 DRIFT_UNIT = 2**32
+STARTUP_S = 2
+"""Most runtimes read a clock when they start. Only a later read shows that the program depends on the time."""
 
 
 class Skew(NamedTuple):

@@ -63,7 +63,7 @@ class Daemon:
         verbs: layer_rpc.Verbs = {
             "set_clock": lambda **setting: self._require_clock().set_clock(**setting),
             "read_clock": lambda: self._require_clock().page.read_evidence(),
-            "was_read": lambda: self._require_clock().page.was_read,
+            "was_read": lambda: self._require_clock().was_read,
             "limitations": lambda: self._require_clock().list_limitations(),
             "problems": self._problems.copy,
             "stop": self._stop,
@@ -95,6 +95,8 @@ class Daemon:
             run_in_thread(self._serve_launch, server.accept()[0])
 
     def _serve_launch(self, connection: socket.socket) -> None:
+        if self._clock is not None:
+            self._clock.note_launch()
         try:
             with connection:
                 listener = self._shake_hands(connection)

@@ -115,6 +115,13 @@ def test_a_clock_fault_on_a_clockless_program_is_skipped_unless_it_is_named(run_
     assert ("clock" in results["skipped"]) == (not objections)
 
 
+@pytest.mark.parametrize(("nemesis", "objections"), [("explore:mix", {}), ("clock", {"nemesis": "unknown"})])
+def test_a_simulated_program_that_reads_a_clock_only_at_its_start_is_clockless(run, nemesis, objections):
+    results = run("Plain", nodes=1, nemesis=nemesis, interval=3, time_limit=12, rate=10)
+    assert list_objections(results) == objections
+    assert ("clock" in results["skipped"]) == (not objections)
+
+
 @pytest.fixture
 def without_fuse(tmp_path, monkeypatch):
     """Return a function that runs a command on one local node, in a mount namespace that has no FUSE."""

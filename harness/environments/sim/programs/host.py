@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
-from splitbrain.harness.agent.clock_layer.skew import DRIFT_UNIT, Skew
+from splitbrain.harness.agent.clock_layer.skew import DRIFT_UNIT, STARTUP_S, Skew
 from splitbrain.harness.agent.measurements import MAX_LAST_LINES, ClockShift
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.digest import Digest
@@ -99,7 +99,8 @@ class HostClock:
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
         self._wall, self._monotonic = Skew(), Skew()
-        self.was_read = False
+        self.started_ns, self.was_read = 0, False
+        """When a program was last started, and whether any has read a clock after its start-up."""
         self._evidence = ClockShift()
 
     def set(self, setting: ClockSetting) -> None:
@@ -127,7 +128,8 @@ class HostClock:
 
     def count_reads(self, wall_reads: int, monotonic_reads: int) -> None:
         """Note that a program has just read the clocks. Under a strobe, a wrong reading is kept as evidence."""
-        old, now_ns, self.was_read = self._evidence, self._loop.now_ns, True
+        old, now_ns = self._evidence, self._loop.now_ns
+        self.was_read |= now_ns > self.started_ns + STARTUP_S * 1e9
         off_ns, time_ns = self._wall.show(now_ns) - now_ns, now_ns
         if self._wall.strobe_ns and not off_ns and old.time_ns is not None:
             off_ns, time_ns = old.off_ns or 0, old.time_ns

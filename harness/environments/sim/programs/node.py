@@ -97,6 +97,7 @@ class ProgramNode:
             if role not in self.programs:
                 if (launch := self._prepare(command, variables)) is None:
                     raise build_refusal(self.host.name, f"`{short(shlex.join(command))}` is not a Python program")
+                self.host.clock.started_ns = self._loop.now_ns
                 self.programs[role] = Program(
                     self.host, launch, partial(self._record_exit, role, self.host.output.size)
                 )
