@@ -679,7 +679,9 @@ class Session:
 
     def _create_nemesis(self) -> Nemesis:
         targets = Random(f"{self.test.seed}/targets")
-        controller = FaultController(self.cluster, self.undo_log, targets, self._should_skip_faults)
+        controller = FaultController(
+            self.cluster, self.undo_log, targets, self._should_skip_faults, self.test.names_fault
+        )
         return Nemesis(self.environment, controller, self.recorder.record, list_custom_faults(self.system))
 
     def _create_driver(self, workers: Sequence[Worker], injector: Nemesis | None = None) -> Driver:

@@ -120,6 +120,8 @@ def test_a_simulated_program_that_reads_a_clock_only_at_its_start_is_clockless(r
     results = run("Plain", nodes=1, nemesis=nemesis, interval=3, time_limit=12, rate=10)
     assert list_objections(results) == objections
     assert ("clock" in results["skipped"]) == (not objections)
+    longest_s = max(fault["end"] - fault["begin"] for fault in results["faults"] if fault["fault"] == "clock")
+    assert (longest_s > 6) == bool(objections)  # it holds up the other faults while it waits for evidence
 
 
 @pytest.fixture
