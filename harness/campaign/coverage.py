@@ -56,7 +56,7 @@ def _sum_warnings(rows: Sequence[Row]) -> dict[str, str]:
         for topic in row.warnings:
             by_topic.setdefault(topic, []).append(row)
     return {
-        topic: f"{group[0].warnings[topic]} ({len(group)} of {len(rows)} runs, such as {group[0].run})"
+        topic: f"{group[0].warnings[topic]} (in {group[0].run}; {len(group)} of {len(rows)} runs have such a warning)"
         for topic, group in by_topic.items()
     }
 

@@ -5,7 +5,7 @@ A check that could not be completed is `unknown`, never valid.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
@@ -79,7 +79,8 @@ def _list_failures(test: Test, observations: RunObservations, events: Sequence[E
         yield observations.final_end_ns, _build_liveness_check(*violations)
     elif observations.unserved:
         violation = unserved_violation(observations.unserved, limit_s, last_event)
-        yield observations.final_end_ns, _build_liveness_check(violation, detail=_describe_final_timeouts(test, events))
+        detail = _describe_absent(observations.absent) or _describe_final_timeouts(test, events)
+        yield observations.final_end_ns, _build_liveness_check(violation, detail=detail)
     elif (stall_limit_s := observations.stall_limit_s) is not None and not keys:
         # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
         stall_limit_s += max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
@@ -92,6 +93,11 @@ def _describe_never_served(test: Test, problem: str, events: Sequence[Event]) ->
     reason = f"the cluster never served a client before the first fault: {problem}"
     error = find_last_error(events)
     return reason if error is None else f"{reason}; {describe_last_error(error, test.operation_timeout_s)}"
+
+
+def _describe_absent(nodes: Collection[str]) -> str:
+    advice = "if the other nodes cannot take over, set `has_failover = False`"
+    return f"{', '.join(nodes)} did not recover from a loss of data; {advice}" if nodes else ""
 
 
 def _describe_final_timeouts(test: Test, events: Sequence[Event]) -> str:

@@ -6,7 +6,6 @@ files, and is excused only until it has caught up.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
@@ -21,7 +20,6 @@ from splitbrain.harness.systems.support import find_lacking
 PATIENCE_S = 10.0
 """How long a damaged node that keeps running gets to catch up, before it counts as refusing to work."""
 
-_CAUGHT_UP = "it has caught up"
 _CATCH_UP_POLL_S = 0.25
 _POLL_S = 0.1
 
@@ -37,6 +35,7 @@ class DamagedNodes:
         self._caught_up: set[Node] = set()
         self._starting: set[Node] = set()
         self._repairs = 0
+        self._wipe_ends = "it has caught up" if cluster.has_status else "it has answered a client"
         self.unverified_nodes: frozenset[Node] = frozenset()
         """The nodes that may not have caught up, which the harness cannot tell if the adapter has no `status`."""
         self.absent: Collection[Node] = ()
@@ -63,7 +62,7 @@ class DamagedNodes:
             try:
                 if is_empty:
                     await cluster.ledger.withdraw(node, DATA_REPLACED)
-                    await cluster.ledger.excuse(node, checks, "its data was wiped", until=_CAUGHT_UP)
+                    await cluster.ledger.excuse(node, checks, "its data was wiped", until=self._wipe_ends)
                     await cluster.programs.clear(node)  # of what an earlier attempt has left
                     await cluster.programs.prepare(node)
                 else:
@@ -80,25 +79,28 @@ class DamagedNodes:
 
     async def _wait_until_caught_up(self, node: Node) -> None:
         """End the excuse of a wiped node then. An open port proves nothing, so without `status` it must also answer."""
-        cluster, environment, opened_ns = self._cluster, self._environment, math.inf
+        cluster, environment, started_ns = self._cluster, self._environment, self._environment.now_ns()
         while node in self._targets and node not in self._starting:
             with suppress(EnvironmentFailure):  # the next fault, or the final phase, reports it
                 nodes = await cluster.on_all(environment.nodes, cluster.observe_node)
                 running = [name for name, seen in nodes.items() if seen.pid is not None and not seen.paused]
                 asked = [name for name in running if node in running and name not in cluster.list_unreachable()]
-                self.observe(nodes, await cluster.statuses(asked))
-                opened_ns = min(opened_ns, environment.now_ns()) if node in self._caught_up else math.inf
-                if node in self._caught_up and (cluster.has_status or cluster.served_ns.get(node, 0) > opened_ns):
-                    await cluster.ledger.withdraw(node, _CAUGHT_UP)
-                    if node not in cluster.ledger.list_excused(EXITS):  # it may have been damaged meanwhile
-                        self._targets.pop(node, None)
-                    return
-            await environment.sleep(_CATCH_UP_POLL_S)
+                self.observe(nodes, statuses := await cluster.statuses(asked))
+                # If nodes report no log index, there is no need to hear from those that are down.
+                has_no_index = len(statuses) > 1 and not any(status.last for status in statuses.values())
+                is_ready = node in self._caught_up or (has_no_index and self._is_serving(statuses.get(node), 0))
+                if is_ready and (cluster.has_status or cluster.served_ns.get(node, 0) > started_ns):
+                    await cluster.ledger.withdraw(node, self._wipe_ends)
+                    if node in self._caught_up:
+                        if node not in cluster.ledger.list_excused(EXITS):  # it may have been damaged meanwhile
+                            self._targets.pop(node, None)
+                        return
+            await environment.sleep(_CATCH_UP_POLL_S if cluster.has_status else _POLL_S)
 
     async def _forget(self, node: Node) -> None:
         self._targets.pop(node, None)
         self.unverified_nodes -= {node}
-        for until in (DATA_REPLACED, _CAUGHT_UP):
+        for until in (DATA_REPLACED, self._wipe_ends):
             await self._cluster.ledger.withdraw(node, until)
 
     def observe(self, nodes: Mapping[Node, NodeObservation], statuses: Mapping[Node, NodeStatus]) -> None:
@@ -164,4 +166,4 @@ class DamagedNodes:
             self._leaves_majority(self.absent) and self._system.has_failover_with(self._system.tuning)
         ):
             return None
-        return f"{', '.join(self.absent)} may refuse to work with damaged data, and the others cannot serve alone"
+        return f"{', '.join(self.absent)} may refuse to work after a loss of data, and the others cannot serve alone"

@@ -175,7 +175,10 @@ class FinalReads(msgspec.Struct, frozen=True):
                 if self._find_node(thread) in broken:
                     worker.close()  # the client may be stuck on a connection from before the faults
             await self._pause_since(began_ns)
-        observations.silent = [] if cluster.has_status or broken else silent
+        clientless = {down.node for down in cluster.ledger.downtime}.difference(
+            self._list_client_nodes(), observations.absent
+        )
+        observations.silent = [] if cluster.has_status or broken else sorted({*silent, *clientless})
         if not broken:
             return None
         error = short(str(find_last_error([event for event in failed if self._find_node(event.process) in broken])))

@@ -37,6 +37,12 @@ def test_the_excuse_of_a_wipe_ends_when_the_node_has_caught_up(run, adapter):
 
 
 @pytest.mark.parametrize("adapter", ["Plain", pytest.param("Reporting", marks=slow)])
+def test_the_excuse_of_a_wipe_ends_at_once_although_another_node_is_down(run, adapter):
+    (excuse,) = run(adapter, ["start kill on n2", *WIPE, "wait 1s", "stop kill"], rate=100)["excuses"]
+    assert excuse["end"] < excuse["begin"] + 0.4
+
+
+@pytest.mark.parametrize("adapter", ["Plain", pytest.param("Reporting", marks=slow)])
 def test_an_open_port_does_not_end_the_excuse_of_a_wipe(run, adapter):
     results = run(adapter, [*WIPE, "wait 1500ms"], tuning="flaw=listens")
     assert (results["verdict"], list_used(results)) == ("valid", {"n1": {"exits", "recovery"}})
@@ -47,6 +53,11 @@ def test_an_open_port_does_not_end_the_excuse_of_a_wipe(run, adapter):
 def test_a_wiped_node_that_only_listens_is_not_taken_for_recovered(run, flaw, warnings):
     results = run("Plain", WIPE, tuning=f"flaw={flaw}")
     assert (results["verdict"], [*results["warnings"]]) == ("valid", warnings)
+
+
+def test_a_restarted_node_without_clients_is_not_taken_for_recovered(run):
+    results = run("Plain", ["wait 1s", "start kill on n3", "stop kill"], concurrency=2)
+    assert (results["verdict"], "n3" in results["warnings"]["silent"]) == ("valid", True)
 
 
 @pytest.mark.parametrize(
