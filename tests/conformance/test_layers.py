@@ -49,7 +49,7 @@ def test_power_fails_and_the_clock_steps_on_one_node_even_after_the_loss_of_its_
         await run("n2", "cat db/log")
         files = await environment.stray_data.find()
         assert (files.node, files.paths) == ("n2", [f"{environment.location('n2').directory}/db/log"])
-        assert await environment.find_layer_failure(is_final=True) is None
+        assert await environment.find_layer_failure(needs_disk=True) is None
 
     run_on_cluster(ground, Gossip(), scenario)
     assert str(ground.directory) not in Path("/proc/self/mounts").read_text()

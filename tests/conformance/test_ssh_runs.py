@@ -79,6 +79,8 @@ def run_words(machines: Machines, store: Path, *more: str) -> list[str]:
     """Return the command for a run of three nodes with faults of processes, packets and clocks."""
     words = ["run", "--env", "ssh", "--hosts", hosts_option(machines), *machines["n1"].options(), "--json"]
     words += ["--nemesis", "partition,kill,pause,clock", "--interval", "2", "--time-limit", str(LIMIT_S), "--seed", "5"]
+    for option in {*words} & {*more[::2]}:  # a repeated one would get a notice
+        del words[words.index(option) : words.index(option) + 2]
     return [*words, "--store", str(store), *more]
 
 

@@ -107,12 +107,12 @@ def test_a_partition_follows_containers_that_swap_their_addresses(start, scratch
             addresses = [environment.address(node) for node in ("n1", "n2")]
             await environment.cut({"n3": frozenset({"n1"}), "n1": frozenset({"n2"})})
             await environment.on_all(["n1", "n2"], environment.kill)
-            assert await environment.find_recovery_obstacle() is None
+            assert await environment.find_recovery_obstacle(served_ns=0) is None
             await environment.start("n2")
             assert await heard_by(environment, "n1") is None, "n2 must not answer for it"
             await environment.start("n1")
             assert [environment.address(node) for node in ("n2", "n1")] == addresses
-            assert addresses[0][0] in await environment.find_recovery_obstacle()
+            assert addresses[0][0] in (await environment.find_recovery_obstacle(served_ns=0)).reason
             await environment.on_all(environment.nodes, environment.observe)
             heard = set()
             for _ in range(10):  # a probe may be late
