@@ -153,7 +153,7 @@ def test_waiting_for_the_exit_records_lasts_until_the_supervisor_has_written_the
 def test_a_program_that_does_not_exist_is_reported(node: NodeTree) -> None:
     directory = node.pid_file.parent
     with pytest.raises(FileNotFoundError, match="no-such-program"):
-        node.start(["no-such-program"], directory, directory / "node.log", {})
+        node.start(["./no-such-program"], directory, directory / "node.log", {})
 
 
 def test_a_daemon_that_served_counts_as_killed_by_somebody_else_unless_the_agent_did_it(node: NodeTree) -> None:
