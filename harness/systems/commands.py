@@ -36,7 +36,7 @@ def ask_adapter(system: System, method: str, node: NodeLocation, nodes: Sequence
 
 
 def _read_command(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
-    """Return the result of `command`. Only the nodes of a deployment have commands of their own, and may get none."""
+    """Return the result of `command`. It may be empty only for a deployment, which already has its commands."""
     command = ask_adapter(system, "command", node, nodes)
     if command == [] and system.list_fixed_nodes():
         return []

@@ -144,7 +144,8 @@ class SharedPage:
 
     def count_reads(self) -> int:
         """Return how often the node has read a clock, with any setting."""
-        return self._earlier_reads + sum(int(one.wall_reads + one.monotonic_reads) for one in self._page.settings)
+        recent = sum(int(setting.wall_reads + setting.monotonic_reads) for setting in self._page.settings)
+        return self._earlier_reads + recent
 
     def _publish(self, skews: dict[int, Skew]) -> None:
         setting, number = _Setting(), self.current.number + 1
