@@ -117,15 +117,19 @@ class FaultLayers:
         is_machine_shared: bool,
         is_for_image: bool,
         targets: Mapping[str, str] | None = None,
+        as_init: bool = False,
     ) -> None:
         """Start the daemons. `clock` is `wall`, `monotonic` or None.
 
         With `is_machine_shared`, the agent and all that it starts move to a private mount namespace. With
         `is_for_image`, the programs run in other containers, into which the launcher copies the mount. It also
         mounts, at each of the `targets` there, the given directory relative to the data directory.
+
+        Process 1 is the agent's. With `as_init`, a container's /proc/1 is its own program nevertheless, so that what
+        is written to /proc/1/fd/1 reaches its log. That needs CAP_SYS_ADMIN and CAP_SYS_CHROOT.
         """
         self._root.mkdir(exist_ok=True)
-        options = ["--any-user"] if is_for_image else []
+        options = ["--any-user"] * is_for_image + ["--as-init"] * as_init
         if has_disk:
             if is_machine_shared and not self._disk.is_installed:
                 mounts.create_private_namespace()

@@ -39,7 +39,7 @@ from .network.addresses import Addresses, find_local_addresses, is_ipv6, is_rout
 from .network.chains import FilterCounts, Filters
 from .network.ports import Port
 from .network.probes import Probe
-from .network.rules import client_rules, counting_rules, drop_rules, loss_rules, probe_match, queue_rules
+from .network.rules import client_rules, counting_rules, drop_rules, helper_rules, loss_rules, probe_match, queue_rules
 from .network.shaping import Traffic
 from .processes.commands import NodeCommands
 from .processes.exec_supervisor import CommandResult
@@ -189,9 +189,10 @@ class Agent:
         is_machine_shared: bool,
         is_for_image: bool,
         targets: Mapping[str, str] | None = None,
+        as_init: bool = False,
     ) -> None:
         """Start the daemons of the layers. All later commands run under them."""
-        self._layers.install(has_disk, clock, is_machine_shared, is_for_image, targets)
+        self._layers.install(has_disk, clock, is_machine_shared, is_for_image, targets, as_init)
 
     def share_disk(self, pid: int) -> None:
         """Make the disk layer visible in the mount namespace of that process too."""
@@ -247,6 +248,11 @@ class Agent:
         """Drop packets from `sources`, starting at the Unix time `at_ns`."""
         self._install_source_rules(kind, drop_rules, sources, at_ns)
 
+    def drop_helpers(self, kind: str, sources: list[str], destinations: list[str], at_ns: int | None = None) -> None:
+        """Drop packets from `sources` and to `destinations`, which have no agent that could drop them."""
+        chain = self._filters.chain(kind)
+        self._filters.install(kind, helper_rules(chain, sources, destinations), at_ns, is_outgoing=True)
+
     def senders(self, sources: list[str], seconds: float) -> list[str]:
         """Wait for `seconds`, and return the `sources` that sent a packet in that time."""
         try:
@@ -271,6 +277,10 @@ class Agent:
     def addresses(self) -> Addresses:
         """Return the IP addresses in the node's network namespace."""
         return find_local_addresses(self._address)
+
+    def list_other_endpoints(self) -> list[str]:
+        """See `Port.list_other_endpoints`."""
+        return self._port.list_other_endpoints(self._probe_port)
 
     def filters_ipv6(self) -> bool:
         """Return whether ip6tables works on this machine."""

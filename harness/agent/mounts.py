@@ -13,7 +13,7 @@ from . import libc
 
 _CLONE_NEWNS = 0x20000
 _RECURSIVE_SLAVE = 0x80000 | 0x4000  # MS_SLAVE | MS_REC
-_MNT_DETACH = 0x2
+_MS_BIND, _MNT_DETACH = 0x1000, 0x2
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on all architectures
 _AT_FDCWD = -100
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
@@ -45,6 +45,18 @@ def share_mount(path: Path, namespace: int, target: Path | None = None) -> None:
     """
     if code := run_in_child(lambda: _attach_copy(path, namespace, target or path)):
         raise OSError(code, f"cannot mount {path} in another namespace: {os.strerror(code)}")
+
+
+def show_as_init(pid: int, namespace: int) -> None:
+    """Show the process as /proc/1 in another namespace, unless an earlier one is shown there."""
+
+    def cover() -> None:
+        libc.call("setns", namespace, _CLONE_NEWNS)
+        if Path("/proc/1/stat").read_bytes().startswith(b"1 "):
+            libc.call("mount", b"/proc/%d" % pid, b"/proc/1", None, _MS_BIND, None)
+
+    if code := run_in_child(cover):
+        raise OSError(code, f"cannot mount /proc/1 in another namespace: {os.strerror(code)}")
 
 
 def list_mounts() -> list[tuple[Path, str]]:

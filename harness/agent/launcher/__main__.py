@@ -40,6 +40,7 @@ def main() -> None:
         help="mount SOURCE at TARGET for each launched program",
     )
     parser.add_argument("--any-user", action="store_true", help="let every user launch programs")
+    parser.add_argument("--as-init", action="store_true", help="show each container's first program as its /proc/1")
     options = Options(**vars(parser.parse_args()))
     threading.excepthook = _exit_with_traceback
     signal.signal(WAKE_SIGNAL, lambda *_: None)

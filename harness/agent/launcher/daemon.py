@@ -29,6 +29,7 @@ _SYNC_AND_SYNCFS = {Abi.X86_64: (162, 306), Abi.I386: (36, 344), Abi.AARCH64: (8
 _SYNC_CALLS = tuple(SystemCall(abi, number) for abi, numbers in _SYNC_AND_SYNCFS.items() for number in numbers)
 _WORD = struct.Struct("=I")
 """A count or an error number in the handshake, which launch.c describes."""
+_CREDENTIALS = struct.Struct("=i8x")  # struct ucred, which begins with the pid
 _MAX_DESCRIPTORS = 2
 _MAX_PROBLEMS = 20
 
@@ -42,6 +43,7 @@ class Options:
     disk_socket: Path | None
     share_mount: Sequence[Sequence[Path]]
     any_user: bool
+    as_init: bool
 
 
 class Daemon:
@@ -119,22 +121,26 @@ class Daemon:
                 self._report(f"the launcher could not install its seccomp filter: {os.strerror(error)}")
             return None
         listener, namespace = Listener(descriptors[0]), descriptors[1] if descriptors[1:] else None
-        error = self._share_mount(namespace)
+        (pid,) = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+        error = self._share_mount(namespace, pid)
         if namespace is not None:
             os.close(namespace)
         connection.sendall(_WORD.pack(error))
         return listener
 
-    def _share_mount(self, namespace: int | None) -> int:
+    def _share_mount(self, namespace: int | None, pid: int) -> int:
         """Make the mounts visible to a launcher, if there are any to share. Return the error number, or 0."""
-        if not (pairs := self._options.share_mount):
-            return 0
-        if namespace is None:
+        pairs = self._options.share_mount
+        if namespace is None and pairs:
             self._report(f"cannot mount {pairs[0][0]} for a program that has no /proc")
             return errno.ENOENT
+        if namespace is None:
+            return 0
         try:
             for source, target in pairs:
                 mounts.share_mount(source, namespace, target)
+            if self._options.as_init:
+                mounts.show_as_init(pid, namespace)
         except OSError as error:
             self._report(error.strerror or str(error))
             return error.errno or errno.EIO

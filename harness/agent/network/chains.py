@@ -20,6 +20,7 @@ from functools import cached_property
 from .rules import discovery_rules, probe_match
 
 _IPV4, _IPV6 = "iptables", "ip6tables"
+_HOOKS = ("INPUT", "OUTPUT")
 _CATCHING_TARGETS = {"DROP", "NFQUEUE"}
 _COPYING_TARGETS = {"TEE"}
 _MAX_WAIT_S = 1.0
@@ -62,23 +63,37 @@ class Filters:
         """Return whether ip6tables works here, by trying rules on a scratch chain."""
         return self.supports_rules(discovery_rules(self.chain("try")), _IPV6)
 
-    def install(self, kind: str, rules: Sequence[str], at_ns: int | None = None, ipv6: Sequence[str] = ()) -> None:
+    def install(
+        self,
+        kind: str,
+        rules: Sequence[str],
+        at_ns: int | None = None,
+        ipv6: Sequence[str] = (),
+        is_outgoing: bool = False,
+    ) -> None:
         """Replace the rules of the chain (lines such as `-A CHAIN ... -j DROP`), and jump to it at the start of INPUT.
 
         `at_ns` is the Unix time at which to commit, so that several nodes can commit simultaneously. If it has passed,
         or is more than a second ahead because clocks differ, commit immediately. The `ipv6` rules are installed right
-        afterwards. Without them, the IPv6 chain is removed.
+        afterwards. Without them, the IPv6 chain is removed. With `is_outgoing`, OUTPUT jumps to the IPv4 chain too.
         """
         chain = self.chain(kind)
-        self._install(_IPV4, chain, rules, at_ns)
+        self._install(_IPV4, chain, rules, at_ns, _HOOKS if is_outgoing else _HOOKS[:1])
         if ipv6:
             self._install(_IPV6, chain, [*discovery_rules(chain), *ipv6])
         elif self.has_ipv6:
             _remove_chain(_IPV6, chain)
 
-    def _install(self, program: str, chain: str, rules: Sequence[str], at_ns: int | None = None) -> None:
-        """Use `program` to replace the chain's rules at `at_ns`, exempt the control port, and link it from INPUT."""
-        jump = [] if _has_chain(program, chain) else [f"-I INPUT 1 -j {chain}"]
+    def _install(
+        self,
+        program: str,
+        chain: str,
+        rules: Sequence[str],
+        at_ns: int | None = None,
+        hooks: Sequence[str] = _HOOKS[:1],
+    ) -> None:
+        """Use `program` to replace the chain's rules at `at_ns`, exempt the control port, and link it from `hooks`."""
+        jump = [] if _has_chain(program, chain) else [f"-I {hook} 1 -j {chain}" for hook in hooks]
         control = [f"-A {chain} -p tcp --{end}port {self._control_port} -j RETURN" for end in ("d", "s")]
         exemptions = control if self._control_port else []
         _commit_rules(program, [f":{chain} - [0:0]", *exemptions, *rules, *jump], at_ns)
@@ -137,9 +152,10 @@ def _has_chain(program: str, chain: str) -> bool:
 
 
 def _remove_chain(program: str, chain: str) -> bool:
-    """Unlink the chain from INPUT and delete it. Return whether it existed."""
-    if existed := _has_chain(program, chain):
-        _commit_rules(program, [f"-D INPUT -j {chain}", f"-F {chain}", f"-X {chain}"])
+    """Unlink the chain and delete it. Return whether it existed."""
+    if existed := f"\n:{chain} " in (saved := _dump_rules(program)):
+        jumps = [f"-D {hook} -j {chain}" for hook in _HOOKS if f"-A {hook} -j {chain}\n" in saved]
+        _commit_rules(program, [*jumps, f"-F {chain}", f"-X {chain}"])
     return existed
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 import struct
 import time
@@ -21,6 +22,7 @@ _SOCK_DIAG_BY_FAMILY = 20
 _LISTENING = 1 << 10  # TCP_LISTEN, as a set of states
 _REQUEST = struct.Struct("=BBxxI48x")  # struct inet_diag_req_v2: family, protocol, states, no address
 _SOCKET = struct.Struct("=4x2s2x16s44xI")  # struct inet_diag_msg: source port and address; at its end the inode
+_DOCKER_RESOLVER = "127.0.0.11"
 _REPLY_TIMEOUT_S = 5.0
 _SEARCH_TIMEOUT_S = 1.0
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -69,6 +71,17 @@ class Port:
                 if f"socket:[{inode}]" in targets
             )
         )
+
+    def list_other_endpoints(self, probe_port: int) -> list[str]:
+        """Return each `ADDRESS:PORT` on which anything in this network namespace listens, except Docker's resolver.
+
+        Returns none if the port is open for UDP, over which a node may serve its clients. Raises OSError.
+        """
+        tables = "".join(path.read_text(encoding="ascii") for path in Path("/proc/net").glob("udp*"))
+        if self._number != probe_port and re.search(rf"(?m)^ *\d+: \w+:{self._number:04X} ", tables):
+            return []
+        sockets = sorted((port, str(address)) for port, address, _ in _list_listening_sockets())
+        return [f"{address}:{port}" for port, address in sockets if address != _DOCKER_RESOLVER]
 
     def _is_reached_at(self, bound: IPv4Address | IPv6Address) -> bool:
         """Return whether connections to our address may reach a socket bound to `bound`; True if in doubt."""

@@ -1,7 +1,7 @@
 """iptables rules that drop packets or send them to a packet queue, as lines for iptables-restore. Pure text.
 
 The caller creates the chain, and jumps to it from INPUT of the filter table. Only `client_rules` affect the
-harness: all other rules drop or queue only packets from the given addresses.
+harness: all other rules drop or queue only packets from or to the given addresses.
 
 The path of a packet through the rules of one queue:
 
@@ -45,6 +45,12 @@ def drop_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]
     """Return rules that drop all packets from `sources`. Probes are weak evidence, so a separate rule counts them."""
     source_match = f"-A {chain} -s {','.join(sources)}"
     return [f"{source_match} {probe_match(probe_port)} -j DROP", f"{source_match} -j DROP"] if sources else []
+
+
+def helper_rules(chain: str, sources: Sequence[str], destinations: Sequence[str]) -> list[str]:
+    """Return rules that drop all packets from `sources` and to `destinations`. OUTPUT must jump to the chain too."""
+    matches = [*(f"-s {source}" for source in sources), *(f"-d {destination}" for destination in destinations)]
+    return [f"-A {chain} {match} -j DROP" for match in matches]
 
 
 def counting_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]:

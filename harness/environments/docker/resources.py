@@ -167,7 +167,7 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
         cap_add=["NET_ADMIN", *sorted(spec.capabilities)],
         devices=[FUSE_DEVICE] if spec.mounts_fuse else None,
         # Docker's AppArmor profile forbids all mounts.
-        security_opt=["no-new-privileges", *(["apparmor=unconfined"] if spec.mounts_fuse else [])],
+        security_opt=["no-new-privileges", *(["apparmor=unconfined"] if "SYS_ADMIN" in spec.capabilities else [])],
         network=spec.network,
         networking_config={spec.network: endpoint},
         ports={f"{port}/tcp": (address, 0) for port, address in spec.published.items()},

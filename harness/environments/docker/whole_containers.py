@@ -99,7 +99,7 @@ class LogStream:
                 return
             self.printed_bytes += len(chunk)
             *lines, incomplete = (incomplete[:MAX_LINE_BYTES] + chunk).split(b"\n")
-            self.on_lines(lines)
+            self.on_lines([line.removesuffix(b"\r") for line in lines])  # a terminal adds that
 
 
 class UnmodifiedImageEnvironment(EngineEnvironment):

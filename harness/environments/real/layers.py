@@ -91,15 +91,19 @@ class NodeLayers:
         is_machine_shared: bool = False,
         is_for_image: bool = False,
         targets: Mapping[Node, Mapping[str, str]] | None = None,
+        as_init: bool = False,
     ) -> None:
-        """Install the wanted layers that work on all nodes. See `FaultLayers.install` for the arguments."""
+        """Install the wanted layers that work on all nodes; with `targets`, only on the nodes in that.
+
+        See `FaultLayers.install` for the arguments.
+        """
         await self.rule_out_impossible()
         if self.wanted:
-            layout = {"is_machine_shared": is_machine_shared, "is_for_image": is_for_image}
+            layout = {"is_machine_shared": is_machine_shared, "is_for_image": is_for_image, "as_init": as_init}
             arguments = {"has_disk": DISK in self.wanted, "clock": self._clock if CLOCK in self.wanted else None}
             await gather_all(
                 self._call_agent(node, "install_layers", **arguments, **layout, targets=(targets or {}).get(node, {}))
-                for node in self._environment.nodes
+                for node in targets or self._environment.nodes
             )
             self._installed = self.wanted
 
