@@ -8,11 +8,12 @@ import msgspec
 
 from splitbrain.harness.cluster.custom_faults import CustomFaults
 from splitbrain.harness.cluster.damage import PATIENCE_S, DamagedNodes
+from splitbrain.harness.cluster.helpers import HelperLinks
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.cluster.membership import Members, SingleMembers
 from splitbrain.harness.cluster.nodes import LiveNodes
-from splitbrain.harness.environments.base import Environment, Node, NodeObservation, Pair
+from splitbrain.harness.environments.base import Deployment, Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import without_details
@@ -69,12 +70,13 @@ class ClusterObservation(msgspec.Struct, frozen=True):
 
 
 class Cluster(LiveNodes):
-    """The live nodes with their members, damaged nodes and custom faults. Each run has one, on which faults act."""
+    """The live nodes with their members, damaged nodes, helpers and custom faults. Each run has one."""
 
     def __init__(self, environment: Environment, system: System) -> None:
         super().__init__(environment, system)
         self.members = (SingleMembers if changes_singly(system) else Members)(self)
         self.damaged = DamagedNodes(self, self.members)
+        self.helpers = HelperLinks(self, self.members)
         self.custom_faults = CustomFaults(self)
 
     async def observe(self, asked: Sequence[Node] | None = None) -> ClusterObservation:
@@ -107,6 +109,8 @@ class Cluster(LiveNodes):
                     return f"the cluster did not form: {'; '.join([*exits, *await self._find_daemon_hints()])}"
                 diagnosis = await diagnose(problem) if diagnose is not None else None
                 if self.environment.now_ns() - began_ns >= limit_s * 1e9:
+                    if isinstance(self.environment, Deployment) and self.environment.abandon_jobs():
+                        continue
                     details = [
                         diagnosis or problem,
                         *([] if diagnose else await self._describe_first_wrong_address()),

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.environments.base import Machines, Node
@@ -38,7 +39,8 @@ class Excuse(msgspec.Struct, kw_only=True):
 
     It lasts `until` something has happened, and at most as long as the run. Unless it `is_certain`, the failure makes
     the verdict unknown. `output` is the range of bytes that the node printed meanwhile, without an end if that is the
-    end of the log. `used_by` names the checks that would have failed without it.
+    end of the log. `used_by` names the checks that would have failed without it. If it has `signals`, it covers
+    no other crash signal.
     """
 
     node: Node | None
@@ -50,6 +52,7 @@ class Excuse(msgspec.Struct, kw_only=True):
     is_certain: bool = True
     output: tuple[int, int | None] = (0, None)
     used_by: tuple[str, ...] = ()
+    signals: tuple[str, ...] | UnsetType = UNSET
 
     def overlaps(self, earliest_ns: int, latest_ns: int) -> bool:
         return self.begin <= latest_ns / 1e9 and earliest_ns / 1e9 <= self.end
@@ -90,13 +93,21 @@ class Ledger:
     def is_down(self, node: Node) -> bool:
         return node in self._down
 
-    async def excuse(self, node: Node, checks: Sequence[str], reason: str, until: str, is_certain: bool = True) -> None:
+    async def excuse(
+        self,
+        node: Node,
+        checks: Sequence[str],
+        reason: str,
+        until: str,
+        is_certain: bool = True,
+        signals: tuple[str, ...] | UnsetType = UNSET,
+    ) -> None:
         """Excuse the node from now on, until `withdraw` is called with the same `until`."""
         await self._exits.poll_node(node)
         printed = await self._machines.count_printed_bytes(node)
         if not any((excuse.node, excuse.reason) == (node, reason) for excuse in self._open):
             excuse = Excuse(node=node, checks=tuple(checks), reason=reason, until=until, begin=self._now_s)
-            excuse.is_certain, excuse.output = is_certain, (printed, None)
+            excuse.is_certain, excuse.output, excuse.signals = is_certain, (printed, None), signals
             self.excuses.append(excuse)
             self._open.append(excuse)
 
@@ -111,6 +122,12 @@ class Ledger:
         for excuse in ending:
             excuse.end, excuse.output = end, (excuse.output[0], printed)
         return any(seen.node == node and seen.latest_ns / 1e9 >= ending[0].begin for seen in self._exits.seen)
+
+    def retract(self, node: Node, until: str) -> None:
+        """Delete the node's excuses that last until this, because their reason has turned out not to apply."""
+        for excuse in [excuse for excuse in self._open if (excuse.node, excuse.until) == (node, until)]:
+            self._open.remove(excuse)
+            self.excuses.remove(excuse)
 
     def list_excused(self, check: str) -> list[Node]:
         """Return the nodes that are certainly excused from the check just now."""

@@ -6,6 +6,7 @@
     FaultActions  fault injection, repair   faults
     Machines      setup, teardown, logs     the runner
     Programs      files, roles, upgrades    faults, if the nodes are programs
+    Deployment    helper services           faults and the runner, if a team's own project is tested
 
 The first two are in `nodes.runtime`. Most extend `Runtime`, because any interaction with a node involves waiting.
 Code takes the smallest interface that it needs; only the runner and the live cluster take an `Environment`.
@@ -398,6 +399,34 @@ class Programs(ABC):
     @abstractmethod
     async def call_fault(self, name: str, method: str, node: Node, control: FaultControl) -> object:
         """Call `start` or `stop` of a custom fault where the adapter runs; see `systems.fault_methods`."""
+
+    async def identify_images(self) -> Sequence[str]:
+        """Return a digest of the content of each of `Environment.images`."""
+        return ()
+
+
+class Deployment(ABC):
+    """What applies only if the nodes are services of a team's project, which has other services too: the helpers."""
+
+    @abstractmethod
+    def list_helpers(self) -> tuple[str, ...]:
+        """Return the helpers that a partition can separate from nodes."""
+
+    @abstractmethod
+    async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
+        """Drop the packets from the helpers to exactly the `deaf` nodes, and from exactly the `mute` ones to them."""
+
+    @abstractmethod
+    def abandon_jobs(self) -> bool:
+        """Let `continue_startup` no longer wait for helpers that may never finish. Return whether it did for any."""
+
+    @abstractmethod
+    async def find_distortion(self) -> str | None:
+        """Return how the run's changes to the project may have broken a correct system; None if nothing shows that."""
+
+    @abstractmethod
+    async def advise_data(self, stray: Mapping[Node, Sequence[str]]) -> str | None:
+        """Say how disk faults can reach all data, given the files that each node keeps elsewhere; None if they do."""
 
 
 class Environment(Machines, FaultActions, Connections):

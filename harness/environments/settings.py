@@ -12,6 +12,7 @@ class PacketFilter(StrEnum):
 
     CUT = "partition"
     CUT_CLIENTS = "clients"
+    CUT_HELPERS = "helpers"
     SHAPE = "packets"
     ISOLATE = "events"
 

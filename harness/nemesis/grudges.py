@@ -82,6 +82,17 @@ def one_way(components: Components) -> Grudge:
     return {node: frozenset(mute) for node in others if mute}
 
 
+def choose_largest_side(nodes: Sequence[Node], grudge: Grudge, random: Random) -> tuple[Node, ...]:
+    """Return the largest group of nodes that are connected by intact links. `random` breaks a tie."""
+    sides: list[set[Node]] = []
+    for node in nodes:
+        peers = {peer for peer in nodes if peer not in grudge.get(node, ()) and node not in grudge.get(peer, ())}
+        joined = peers.union(*(side for side in sides if side & peers))
+        sides = [*(side for side in sides if not side & peers), joined]
+    largest = random.choice([side for side in sides if len(side) == max(map(len, sides))])
+    return tuple(node for node in nodes if node in largest)
+
+
 def _isolate_random_node(nodes: Sequence[Node], leaders: Sequence[Node], random: Random) -> Grudge:
     return complete_grudge(split_one(nodes, random.choice(nodes)))
 

@@ -54,6 +54,11 @@ def _describe_process(record: object) -> str | None:
     return f"(pid {record})" if type(record) is int else None
 
 
+def _describe_side(record: object) -> str | None:
+    nodes = convert_or_none(record, list[str])
+    return None if nodes is None else f"(beside {', '.join(nodes)})"
+
+
 _PROCESS_RECORDS = {
     "killed": ("kill", "disk"),
     "stopped": ("shutdown", "pause", "events"),
@@ -66,6 +71,7 @@ _DESCRIBE_RECORD: Mapping[tuple[str, str], Callable[[object], str | None]] = {
     **{(fault, name): _describe_process for name, faults in _PROCESS_RECORDS.items() for fault in faults},
     ("disk", "lost"): _describe_loss,
     ("disk", "corrupted"): _describe_corruption,
+    ("partition", "helpers"): _describe_side,
     ("clock", "reads"): _describe_clock_reads,
 }
 """By fault and measurement, the function that describes one node's record, or returns None if it is malformed."""

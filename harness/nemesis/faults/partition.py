@@ -8,10 +8,20 @@ from functools import partial
 from itertools import permutations
 from random import Random
 
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
+
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability, Grudge, Node, PacketFilter, Pair
 from splitbrain.harness.nemesis.fault import About, Fault, NodeFault
-from splitbrain.harness.nemesis.grudges import SHAPES, complete_grudge, describe, one_way, split_one
+from splitbrain.harness.nemesis.grudges import (
+    SHAPES,
+    choose_largest_side,
+    complete_grudge,
+    describe,
+    one_way,
+    split_one,
+)
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import (
     Injection,
@@ -32,10 +42,18 @@ from splitbrain.harness.nemesis.targets import (
 )
 
 
+class HelperSide(Struct, frozen=True):
+    """The helper services in a partition, and the nodes on their side, whose cut links they share."""
+
+    names: tuple[str, ...]
+    nodes: tuple[Node, ...]
+
+
 class Partition(Injection, frozen=True):
     """`drops` is the grudge: for each of its nodes the peers whose packets it drops."""
 
     drops: Mapping[Node, tuple[Node, ...]]
+    helpers: HelperSide | UnsetType = UNSET
 
     @staticmethod
     def from_grudge(grudge: Grudge) -> Partition:
@@ -57,41 +75,70 @@ class Partition(Injection, frozen=True):
     def cut_links(self) -> frozenset[Pair]:
         return frozenset((source, node) for node, sources in self.drops.items() for source in sources)
 
+    def find_cut_off(self) -> tuple[set[Node], set[Node]]:
+        """Return the nodes that do not hear the helpers, and those that the helpers do not hear."""
+        side = self.helpers.nodes if self.helpers else ()
+        deaf = {node for source, node in self.cut_links if source in side and node not in side}
+        return deaf, {source for source, node in self.cut_links if node in side and source not in side}
+
+    @property
+    def _nodes_without_helpers(self) -> list[Node]:
+        return sorted(set.union(*self.find_cut_off()))
+
     def describe(self) -> str:
-        return describe(self.grudge)
+        if not self.helpers or not self._nodes_without_helpers:
+            return describe(self.grudge)
+        return f"{describe(self.grudge)}; {', '.join(self.helpers.names)} beside {', '.join(self.helpers.nodes)}"
 
     async def apply(self, cluster: Cluster) -> None:
+        if self.helpers:
+            await cluster.helpers.cut(self.helpers.names, *self.find_cut_off())
         await cluster.environment.cut(self.grudge)
 
     async def undo(self, cluster: Cluster) -> None:
         await cluster.environment.heal()
+        await cluster.helpers.heal()
 
     def evidence(self, observed: Observations) -> Evidence | None:
         """Require probes to show that every link is cut, and at least one packet of the system to be dropped on any
         node.
 
         A dropped packet is not required on each node, since many links are idle: Raft followers do not talk to each
-        other.
+        other. Helpers cannot be probed, so for them the filters must be in place.
         """
         links, dropped = self.cut_links, observed.caught(self.nodes, PacketFilter.CUT)
         probes = nonzero_counts(
             (node, observed.increase(node, lambda observation: observation.probes)) for node in self.nodes
         )
-        if observed.now.heard & links or not dropped or {*dropped, *probes} != set(self.nodes):
+        of_helpers = observed.caught(self._nodes_without_helpers, PacketFilter.CUT_HELPERS)
+        if observed.now.heard & links or not (dropped or of_helpers) or {*dropped, *probes} != set(self.nodes):
+            return None
+        if self._describe_missing_helper_filters(observed):
             return None
         heard = {"heard_before": len(observed.before.heard & links), "heard": 0, "dropped": probes}
-        return {"packets_dropped": dropped, "probes": heard}
+        evidence: dict[str, object] = {"packets_dropped": dropped, "probes": heard}
+        if self.helpers:
+            evidence["helpers"] = {name: list(self.helpers.nodes) for name in self.helpers.names}
+            evidence["helper_packets_dropped"] = of_helpers
+        return evidence
+
+    def _describe_missing_helper_filters(self, observed: Observations) -> str | None:
+        return describe_missing_filters(self._nodes_without_helpers, observed.now, PacketFilter.CUT_HELPERS)
 
     def lost(self, observed: Observations) -> str | None:
         leaks = ", ".join(f"{node} hears {source}" for source, node in sorted(observed.now.heard & self.cut_links))
-        return describe_missing_filters(self.nodes, observed.now, PacketFilter.CUT) or leaks or None
+        missing = describe_missing_filters(self.nodes, observed.now, PacketFilter.CUT)
+        return missing or self._describe_missing_helper_filters(observed) or leaks or None
 
     def remains(self, observed: Observations) -> str | None:
-        return describe_remaining_filters(observed.now, PacketFilter.CUT)
+        remaining = partial(describe_remaining_filters, observed.now)
+        return remaining(PacketFilter.CUT) or remaining(PacketFilter.CUT_HELPERS)
 
 
 _LEADER_LINK_SHAPES = ("one-link", "bridge")
 """Shapes that cut links which only a leader uses all the time."""
+
+_SHAPES_WITHOUT_SIDES = ("bridge", "majorities-ring")
 
 _MAX_ATTEMPTS = 200
 """How many random choices to try before giving up on cutting a link that is in use."""
@@ -137,14 +184,18 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         # A scenario may cut off nodes that are down, and start them in a later step.
         if not view.named and not any({*link} <= {*view.running} for link in cut.cut_links):
             raise NoTargetError("no two nodes are running that it would separate")
-        return cut
+        if not view.helpers:
+            return cut
+        has_sides = view.named or self.shape not in _SHAPES_WITHOUT_SIDES
+        side = choose_largest_side(view.nodes, grudge, random) if has_sides else view.nodes
+        return replace(cut, helpers=HelperSide(view.helpers, side))
 
     def _choose_grudge(self, view: ClusterView, random: Random) -> Grudge:
         """Return a grudge of this shape. If traffic was measured, choose one that is likely to drop a packet.
 
         That is one that cuts a link which was seen in use or, failing that, a link between two nodes that answer: a
         node may take minutes to boot, and is silent until then. `_LEADER_LINK_SHAPES` need a link in use, and raise
-        `NoTargetError` otherwise.
+        `NoTargetError` otherwise. So do shapes that spare the helpers, through which the nodes may talk.
         """
         if view.named:
             return self._isolate_nodes(view.nodes, view.named)
@@ -156,7 +207,7 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
         used = {link for link in view.active_links if {*link} <= {*view.running}}
         if (grudge := _find_grudge_that_cuts(used, random_grudge)) is not None:
             return grudge
-        if self.shape in _LEADER_LINK_SHAPES:
+        if self.shape in _LEADER_LINK_SHAPES or (view.helpers and self.shape in _SHAPES_WITHOUT_SIDES):
             raise NoTargetError(f"{self.shape} would separate no two nodes that were seen to talk")
         if len(view.now.statuses) < 2 <= len(view.running):
             raise ClusterDownError("no two nodes answer, or were seen to talk")

@@ -1,0 +1,86 @@
+"""Cut nodes off from the helper services of a deployment, and let them exit for that reason.
+
+Many programs exit by design when they lose their coordination service, and rely on being started again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from splitbrain.harness.cluster.ledger import EXITS
+from splitbrain.harness.cluster.membership import Members
+from splitbrain.harness.cluster.nodes import LiveNodes
+from splitbrain.harness.environments.base import Deployment, Node, PacketFilter
+from splitbrain.harness.errors import EnvironmentFailure
+
+_REASON, _HEALED = "it was cut off from a helper", "the partition is healed"
+_DELIBERATE_SIGNALS = ("SIGABRT",)
+_AFTERMATH_S = 2.0
+"""How long after the heal a node may still exit, because a request times out or it learns of its expired session."""
+_POLL_S = 0.2
+
+
+class HelperLinks:
+    """The links between the nodes and the helpers. Only a `Deployment` has any."""
+
+    def __init__(self, nodes: LiveNodes, members: Members) -> None:
+        self._nodes, self._members = nodes, members
+        self._deployment = nodes.environment if isinstance(nodes.environment, Deployment) else None
+        self._exit_counts: dict[Node, int] = {}
+        """How often each node that is cut off had exited before."""
+        self._revivals = 0
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return self._deployment.list_helpers() if self._deployment else ()
+
+    async def cut(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
+        """See `Deployment.cut_helpers`."""
+        if self._deployment is None:
+            raise EnvironmentFailure(f"the nodes of {self._nodes.environment.name} have no helpers")
+
+        async def excuse(node: Node) -> None:
+            await self._nodes.ledger.excuse(node, (EXITS,), _REASON, _HEALED, signals=_DELIBERATE_SIGNALS)
+            self._exit_counts[node] = self._count_exits(node)
+
+        await self._nodes.on_all(sorted({*deaf, *mute}), excuse)
+        await self._deployment.cut_helpers(helpers, deaf, mute)
+
+    async def heal(self) -> None:
+        """Restore the links. A node that has lost no packet does not use the helpers, and so has no excuse."""
+        if self._deployment is None:
+            return
+        environment, ledger = self._nodes.environment, self._nodes.ledger
+        observations = await environment.on_all([*self._exit_counts], environment.observe)
+        await self._deployment.cut_helpers((), (), ())
+        for node, observation in observations.items():
+            exit_count = self._exit_counts.pop(node)
+            if observation.caught.get(PacketFilter.CUT_HELPERS):
+                await ledger.withdraw(node, _HEALED, _AFTERMATH_S)
+                self._revivals += 1
+                environment.spawn(self._revive(node, exit_count))
+            else:
+                ledger.retract(node, _HEALED)
+
+    async def finish(self) -> None:
+        """Wait until no node can exit because of a healed partition, and all that have done so run again."""
+        while self._revivals:
+            await self._nodes.environment.sleep(_POLL_S)
+
+    async def _revive(self, node: Node, exit_count: int) -> None:
+        """Start the node after each new exit in the aftermath, unless another fault keeps it down."""
+        nodes, environment = self._nodes, self._nodes.environment
+        end_ns, is_last = environment.now_ns() + int(_AFTERMATH_S * 1e9), False
+        try:
+            while not is_last:
+                is_last = environment.now_ns() >= end_ns
+                await nodes.exits.poll_node(node)
+                previous, exit_count = exit_count, self._count_exits(node)
+                if exit_count > previous and not nodes.ledger.is_down(node) and not self._members.is_vacant(node):
+                    await nodes.start(node)
+                await environment.sleep(_POLL_S)
+        finally:
+            self._revivals -= 1
+
+    def _count_exits(self, node: Node) -> int:
+        return sum(node_exit.node == node for node_exit in self._nodes.exits.seen)
