@@ -39,7 +39,7 @@ from splitbrain.harness.options import Options, Settings, parse_concurrency
 from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.support import declares, find_client_command
+from splitbrain.harness.systems.support import declares, find_client_command, find_fixed_nodes
 from splitbrain.harness.test import (
     LOAD_OPTIONS,
     MIN_NODES_FOR_LASTING_FAULT,
@@ -216,9 +216,11 @@ def _list_optional_faults(test_options: Options) -> tuple[str, ...] | UnsetType:
 
 def _select_nodes(test_options: Options, given: Collection[str]) -> tuple[str, ...]:
     """Return the names of the nodes: those of the system or of existing machines, else n1, n2 and so on."""
-    if fixed := SYSTEMS.find(test_options.system).list_fixed_nodes():
-        if test_options.nodes != len(fixed) and ("nodes" in given or test_options.nodes != Options().nodes):
-            raise UsageError(f"--nodes {test_options.nodes}: the nodes are {', '.join(fixed)}; leave it out")
+    count = test_options.nodes if "nodes" in given or test_options.nodes != Options().nodes else None
+    if fixed := find_fixed_nodes(SYSTEMS.find(test_options.system), count):
+        if count not in (None, len(fixed)):
+            hint = "leave it out, since it can change only the replicas of one service"
+            raise UsageError(f"--nodes {count}: the nodes are {', '.join(fixed)}; {hint}")
         return fixed
     return (
         parse_node_names(test_options.env, test_options.hosts)

@@ -60,7 +60,7 @@ def estimate_campaign(plan: Plan, store: Path, shard: tuple[int, int]) -> Estima
 
     Raises `UsageError` if a cell cannot be run.
     """
-    cells = [resolve_defaults(cell, cell.env) for cell in expand_cells(plan)]
+    cells = [resolve_defaults(cell, plan, cell.env) for cell in expand_cells(plan)]
     validate_cells(cells, plan.names_faults)
     jobs = select_shard(expand_jobs(cells, expand_seeds(plan, random.Random(0)), ()), *shard)[: plan.budget.runs]
     counts = Counter(job.number for job in jobs)

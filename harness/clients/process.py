@@ -43,6 +43,7 @@ def build_variables(node: NodeLocation, nodes: Sequence[NodeLocation], timeout_s
         "SPLITBRAIN_ADDRESS": node.address,
         "SPLITBRAIN_PORT": str(node.port),
         "SPLITBRAIN_NODES": ",".join(f"{other.name}={other.address}" for other in nodes),
+        "SPLITBRAIN_PORTS": ",".join(f"{other.name}={other.port}" for other in nodes),
         "SPLITBRAIN_TIMEOUT_MS": str(max(1, round(timeout_s * 1000))),
     }
 

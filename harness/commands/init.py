@@ -13,7 +13,7 @@ from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.options import join_alternatives
-from splitbrain.harness.systems import choose_system
+from splitbrain.harness.systems import choose_system, split_compose_files
 
 _TEMPLATES = Path(__file__).with_name("init_templates")
 _NAME_PATTERN = r"[A-Za-z][A-Za-z0-9_-]{0,39}"
@@ -87,13 +87,15 @@ def init_command(
 
 def _init_compose(file: str, language: str | None, terminal: Terminal) -> None:
     """Write a client beside the Compose file, and print the section that names it."""
+    from splitbrain.harness.compose.guard import warn_of_omitted_files
     from splitbrain.harness.compose.project import Project
     from splitbrain.harness.compose.section import suggest_section
 
     choose_system(None, file)
     if language not in (None, *_SKELETONS):
         raise UsageError(f"--language {short(str(language))}: must be {join_alternatives(_SKELETONS)}")
-    project = Project.load(Path(file))
+    project = Project.load(*map(Path, split_compose_files(file)))
+    warn_of_omitted_files(project)
     directory = Path(os.path.relpath(project.file.parent.resolve()))
     used = (
         name for name, skeleton in _SKELETONS.items() if any((directory / file).exists() for file in skeleton.markers)

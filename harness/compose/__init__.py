@@ -1,6 +1,7 @@
 """Test a team's own Compose project. `system` turns the file into an adapter, and `environment` runs it.
 
-Compose resolves the file into a model (`project`). Each run changes a copy of the model so that it shares nothing with
-the team's own project or with other runs (`images`, `network`, `mounts`) and can have faults (`services`). Compose then
-starts that copy (`startup`).
+Compose resolves the files into a model (`project`), which must pass the `guard`. Each run changes a copy of the model
+so that every container is a service (`expansion`), nothing is shared with the team's own project or with other runs
+(`images`, `network`, `mounts`), and faults are possible (`services`, `data`). Compose then starts that copy
+(`startup`), and the `clients` reach it.
 """

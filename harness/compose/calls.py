@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+import secrets
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.startup import ServiceState
@@ -14,8 +18,9 @@ if TYPE_CHECKING:
     from docker import DockerClient
 
 COPIES = ".copies"
-"""The directory in an agent's volume to which `copy_paths` copies."""
+"""The directory in an agent's volume with the copies of bind mounts."""
 COPY_TIMEOUT_S = 300.0
+_ADDED = 1
 
 
 def inspect_service(client: DockerClient, container: str) -> ServiceState:
@@ -41,27 +46,56 @@ def find_volume(client: DockerClient, agent: str) -> str:
 
 
 def list_services(client: DockerClient, run: str) -> dict[str, str]:
-    """Return the id of one container of each service."""
+    """Return the id of the container of each service."""
     services = client.api.containers(all=True, filters={"label": f"com.docker.compose.project={run}"})
     return {container["Labels"]["com.docker.compose.service"]: container["Id"] for container in services}
 
 
-def run_in_container(client: DockerClient, name: str, command: Sequence[str]) -> None:
+def list_added(client: DockerClient, name: str) -> list[str]:
+    """Return the paths that the container has and its image does not, apart from those in mounts."""
+    return [change["Path"] for change in client.api.diff(name) or () if change["Kind"] == _ADDED]
+
+
+def find_user(client: DockerClient, name: str) -> int:
+    """Return the id of the container's user; 0 if it cannot be found."""
+    from docker.errors import NotFound
+
+    user, table = client.api.inspect_container(name)["Config"]["User"].partition(":")[0], ""
+    if user.isdigit() or not user:
+        return int(user or 0)
+    with suppress(NotFound):  # the archive has the file's content in one piece
+        table = b"".join(client.api.get_archive(name, "/etc/passwd")[0]).decode(errors="replace")
+    return int(next(iter(re.findall(rf"[\0\n]{re.escape(user)}:[^:]*:(\d+)", table)), 0))
+
+
+def run_in_container(client: DockerClient, name: str, command: Sequence[str]) -> str:
     status, output = client.containers.get(name).exec_run(list(command))
     if status:
         raise OSError(repr(output))
+    assert isinstance(output, bytes)
+    return output.decode(errors="replace")
 
 
-def copy_paths(client: DockerClient, agent: str, paths: Sequence[str]) -> None:
-    """Copy paths of the engine's machine into the agent's volume, as root and with their owners. Raises OSError."""
+class Copy(NamedTuple):
+    """The type and the source of mounts, and where to copy paths in them. Such a path begins with the mount's index."""
+
+    sources: Sequence[tuple[Literal["bind", "volume"], str]]
+    targets: Mapping[str, str]
+
+
+def copy_paths(client: DockerClient, agent: str, copy: Copy) -> None:
+    """Copy into the agent's volume, as root and with the owners. What is missing is skipped. Raises OSError."""
     from docker.types import Mount
 
     details = client.api.inspect_container(agent)
-    mounts = [Mount(f"/originals/{index}", path, type="bind", read_only=True) for index, path in enumerate(paths)]
+    mounts = [
+        Mount(f"/originals/{index}", path, kind, read_only=True) for index, (kind, path) in enumerate(copy.sources)
+    ]
+    commands = (["cp", "-aT", f"/originals/{path}", target] for path, target in copy.targets.items())
     client.containers.create(
         details["Image"],
-        ["cp", "-aT", "/originals", f"{resources.VOLUME}/{COPIES}"],
-        name=(name := f"{agent}-copy"),
+        ["sh", "-c", "; ".join(map(shlex.join, commands))],
+        name=(name := f"{agent}-copy-{secrets.token_hex(4)}"),
         labels=details["Config"]["Labels"],
         network_mode="none",
         mounts=mounts,

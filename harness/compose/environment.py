@@ -6,26 +6,26 @@ The network and the agents are those of any `docker` run, and everything has the
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 import posixpath
-import secrets
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from ipaddress import IPv4Address
+from ipaddress import IPv4Network
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
-from splitbrain.harness.agent.layers import DISK
-from splitbrain.harness.agent.measurements import NO_ROLE
-from splitbrain.harness.clients.pool import ClientPool
-from splitbrain.harness.clients.process import Launch, build_variables
-from splitbrain.harness.compose import calls, program
+import msgspec
+
+from splitbrain.harness.agent.layers import CLOCK, DISK
+from splitbrain.harness.agent.measurements import NO_ROLE, PortUse
+from splitbrain.harness.compose import calls, network, program
+from splitbrain.harness.compose.clients import ServiceClients
+from splitbrain.harness.compose.data import NodeData
+from splitbrain.harness.compose.expansion import expand_replicas, name_replicas
+from splitbrain.harness.compose.files import list_mounted, read_texts
 from splitbrain.harness.compose.images import ensure_images
 from splitbrain.harness.compose.mounts import Storage
-from splitbrain.harness.compose.network import Network, move_to_network
-from splitbrain.harness.compose.ports import list_connections, list_published_ports
+from splitbrain.harness.compose.ports import watch_published_ports
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.services import describe_node, describe_service
 from splitbrain.harness.compose.startup import (
@@ -35,46 +35,68 @@ from splitbrain.harness.compose.startup import (
     describe_unhealthy,
     is_restarted,
 )
-from splitbrain.harness.compose.system import ComposeSystem
-from splitbrain.harness.environments.base import Capability, Node, Obstacle
+from splitbrain.harness.compose.system import ComposeSystem, list_jobs
+from splitbrain.harness.environments.base import Capability, Deployment, Node, Obstacle, PacketFilter
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
-from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, kill_commands
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
+from splitbrain.harness.environments.real.environment import FilterRequest
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
-from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.store import HELPER_LOGS
 from splitbrain.harness.systems.commands import ask_adapter
 from splitbrain.harness.timeouts import describe_setting
 
-_INITIAL_DATA = f"{resources.VOLUME}/.initial"
 _COMPOSE_TIMEOUT_S = 300.0
 _GRACE_S = 30.0
 """How long Compose may continue after a signal. Otherwise the engine may create a container after the teardown."""
 _POLL_S = 0.1
 _MAX_RESTARTS, _FIRST_RESTART_NS = 6, 500_000_000
+_PATIENCE_FOR_PORT = 0.25
+"""For which part of the startup timeout a healthy node may listen only on other ports."""
 
 
-class ComposeEnvironment(PodEnvironment):
+@dataclasses.dataclass(frozen=True)
+class Purpose:
+    """What a run wants of the project."""
+
+    needs_data: bool
+    """Whether a fault may change it."""
+    is_smoke_test: bool
+    """If so, the layers must see what the nodes write even if these have no volumes."""
+    require_faults: Callable[[frozenset[Capability], Mapping[str, str]], object]
+    """Raises `UsageError` if these capabilities and obstacles rule out something that the user has asked for."""
+
+
+class ComposeEnvironment(PodEnvironment, Deployment):
     """Nodes and helpers that are the services of a Compose project."""
 
     _system: ComposeSystem
+    _linux_capabilities: ClassVar[Mapping[str, Collection[str]]] = {
+        DISK: ("SYS_ADMIN", "SYS_CHROOT"),
+        CLOCK: ("SYS_ADMIN", "SYS_CHROOT", "SYS_PTRACE"),  # the first two to mount /proc/1
+    }
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:  # noqa: ANN401  # passed to the base classes
+    def __init__(self, *arguments: Any, purpose: Purpose, **options: Any) -> None:  # noqa: ANN401  # for the base classes
         super().__init__(*arguments, **options)
-        assert self._system.project is not None
-        self._project = self._system.project
-        self._dependencies = Dependencies(self._project.services, self.nodes)
+        system, self._purpose = self._system, purpose
+        assert system.project is not None
+        self._project = system.project
+        self._replicas = name_replicas(self._project.services, system.nodes, len(self.nodes))
+        self._service_of = {name: service for service, names in self._replicas.items() for name in names}
+        self._original = expand_replicas(self._project.model, self._replicas)
+        self._dependencies = Dependencies(self._original["services"], self.nodes)
+        self._jobs = self._list_replicas(list_jobs(type(system)))
+        """The jobs that have neither finished nor been given up."""
         self._labels = resources.run_labels(self._run_name)
         self._model: Model = {}
         self._templates: dict[Node, Model] = {}
         """The service of each node, without what differs between its containers."""
         self._image_details: dict[str, Model] = {}
-        self._data: Mapping[Node, Mapping[str, str]] = {}
-        self._has_copies = False
+        self._storage: Storage | None = None
+        self._addresses: Mapping[str, str] = {}
         self._restarts: dict[Node, tuple[int, int]] = {}
         """How often in a row each node has been restarted after an exit, and when it may be again."""
         self._unstarted: dict[str, str] = {}
@@ -82,11 +104,22 @@ class ComposeEnvironment(PodEnvironment):
         self._started: set[str] = set()
         self._helpers: dict[str, str] = {}
         """The container of each helper service."""
-        self._failed_helpers: set[str] = set()
-        pool = self._system.client_process_pool
-        self._client_service = pool.command.service if pool else None
-        if pool is not None and self._client_service is not None:
-            pool.plan_launch = partial(self._plan_client, self._client_service, pool.command.words)
+        self._exited_helpers: set[str] = set()
+        """Those that have exited while the cluster formed."""
+        self._unheard_since_ns: dict[Node, int | None] = {}
+        """Since when each healthy node has listened only on other ports; None once it has opened its own."""
+        self._notices: set[str] = set()
+        pool = system.client_process_pool
+        hosts = self._list_replicas([pool.command.service] if pool and pool.command.service else [])
+        self._client_service = next(iter(hosts), None)
+
+    def _list_replicas(self, services: Sequence[str]) -> list[str]:
+        return [name for service in services for name in self._replicas.get(service, ())]
+
+    def _say_once(self, notice: str) -> None:
+        if notice not in self._notices:
+            self._notices.add(notice)
+            self.say(notice)
 
     # -- setup
 
@@ -99,12 +132,21 @@ class ComposeEnvironment(PodEnvironment):
         return images
 
     def _image(self, node: Node) -> str:
-        return self.images[(node in self._upgraded and self._system.upgrade_image) or node]
+        """Return the image of a node or a helper."""
+        return self.images[(node in self._upgraded and self._system.upgrade_image) or self._service_of[node]]
 
-    def _plan_network(self) -> Network:
+    def _assign_endpoints(self, subnet: IPv4Network) -> dict[Node, tuple[str, int]]:
+        kept, port = network.keep_last_numbers(self._original, subnet, self.nodes), self._system.port
+        return {
+            node: (kept.get(node, address), port if isinstance(port, int) else port[self._service_of[node]])
+            for node, (address, _) in super()._assign_endpoints(subnet).items()
+        }
+
+    def _plan_network(self) -> network.Network:
         addresses = {node: location.address for node, location in self._locations.items()}
         agents = {node: self._agent_container(node) for node in self.nodes}
-        return move_to_network(self._project.model, self._run_name, self._used_subnet, addresses, agents)
+        self._addresses = network.add_helper_addresses(self._original, self._used_subnet, addresses)
+        return network.move_to_network(self._original, self._run_name, self._used_subnet, addresses, agents)
 
     def _describe_agent(self, node: Node, image: str, published_on: str | None) -> resources.ContainerSpec:
         host, spec = self._plan_network().hosts[node], super()._describe_agent(node, image, published_on)
@@ -116,19 +158,23 @@ class ComposeEnvironment(PodEnvironment):
     async def _start_nodes(self) -> None:
         """Create all containers, and start services until every node has started. `continue_startup` does the rest."""
         await gather_all(self._call_agent(node, "share") for node in self.nodes)
-        network = self._plan_network()
-        self._model = network.model
-        storage = await self._prepare_storage()
-        for notice in (*network.notices, *storage.notices):
+        self._model, _, notices = self._plan_network()
+        self._storage = storage = await self._prepare_storage()
+        reason = self._data.find_obstacle()
+        if reason is not None and DISK in self._layers.wanted and not self._purpose.is_smoke_test:
+            self._layers.rule_out(DISK, reason)
+        await self._layers.rule_out_impossible()
+        self._purpose.require_faults(self.capabilities, await self.find_obstacles())
+        for notice in (*notices, *storage.notices):
             self.say(notice)
         if variables := self._project.find_variables():
             self.say(f"variables from the environment: {', '.join(variables)}")
-        if (reason := self._find_data_obstacle()) is not None and DISK in self._layers.wanted:
-            self._layers.rule_out(DISK, reason)
-        await self._layers.rule_out_impossible()
+        if self._purpose.is_smoke_test and len(self.nodes) == 1 < len(self._system.list_fixed_nodes(3)):
+            self.say(f"the cluster has only one node; --nodes 3 starts three replicas of {self._system.nodes[0]}")
         if not self._layers.wanted:  # then the agents do not see the nodes' processes
             self.stray_data = None
         await self._create_services()
+        self._prepare_clients()
         deadline_ns = self.now_ns() + int(self._system.startup_timeout_s * 1e9)
         while (wait := await self._start_due_services()) and not self._started.issuperset(self.nodes):
             if self.now_ns() > deadline_ns:
@@ -137,8 +183,16 @@ class ComposeEnvironment(PodEnvironment):
                     f"the nodes did not start within {self._system.startup_timeout_s:g} s: {wait}; {hint}"
                 )
             await self.sleep(_POLL_S)
-        if self._system.client_process_pool is not None and self._client_service is None:
-            self.spawn(self._watch_published_ports(self._system.client_process_pool))
+
+    def _prepare_clients(self) -> None:
+        if (pool := self._system.client_process_pool) is None:
+            return
+        if (service := self._client_service) is None:
+            self.spawn(watch_published_ports(pool, self._project, self._used_subnet))
+            return
+        place = self._run_name, service, self._helpers[service], self._agent_container(self.nodes[0])
+        locations = self._adapter_arguments(self.nodes[0])[1]
+        pool.plan_launch = ServiceClients(self._engine, self.spawn, *place, pool.command.words, locations).plan_launch
 
     async def _prepare_storage(self) -> Storage:
         """Replace the mounts of the model, and create the directories and copies that the new ones show."""
@@ -146,7 +200,7 @@ class ComposeEnvironment(PodEnvironment):
         volumes = {
             node: await self._call_container("find a volume", agents[node], calls.find_volume) for node in self.nodes
         }
-        directory, first = self._project.file.parent, self.nodes[0]
+        directory, first, edits = self._project.file.parent, self.nodes[0], self._plan_edits()
         storage = Storage(
             self._model,
             {node: f"{volume}/{node}/data" for node, volume in volumes.items()},
@@ -154,31 +208,44 @@ class ComposeEnvironment(PodEnvironment):
             {name: self._list_data_paths(name) for name in self._model["services"]},
             [Path(posixpath.normpath(directory / path)) for path in (".", *system.copied)],
             self._labels,
+            [*map(posixpath.normpath, system.data)],
+            edits,
+            self._purpose.needs_data,
         )
         storage.replace_mounts()
-        self._data, self._has_copies = storage.data, bool(storage.copies)
+        self._data = NodeData(self._engine, self._run_name, storage, agents)
+        await self._data.create()
+        for path, text in edits.items():
+            if (copy := storage.locate_copy(path)) is not None:
+                name = f"{resources.VOLUME}/{calls.COPIES}/{copy}"
+                await self._call_agent(first, "write_bytes", name=name, data=text.encode())
         assert self.stray_data is not None
         for node, directories in storage.data.items():
-            paths = [f"{self._locations[node].data}/{name}" for name in (".", *directories.values())]
-            await self._run_beside(node, "mkdir", "-p", "-m", "777", *paths)
             self.stray_data.add_volumes(node, directories)
-        if storage.copies:
-            work = partial(calls.copy_paths, agent=agents[first], paths=storage.copies)
-            await self._engine.call(
-                "copy the bind mounts", work, calls.COPY_TIMEOUT_S + ENGINE_DEADLINE_S, creates=True
-            )
+            for job in self._jobs if system.jobs and self._purpose.needs_data else ():
+                if storage.fills(job, node):
+                    self._dependencies.wait_for_job(node, job)
         return storage
+
+    def _plan_edits(self) -> dict[str, str]:
+        """Return the new content of each mounted file that mentions a fixed address."""
+        renamed = network.map_addresses(self._original, self._used_subnet, self._addresses)
+        paths = [
+            path for service in self._original["services"].values() for path in list_mounted(self._original, service)
+        ]
+        texts = read_texts(paths if renamed else ())
+        return {path: new for path, text in texts if (new := network.replace_addresses(text, renamed)) != text}
 
     def _list_data_paths(self, service: str) -> set[str]:
         """Return the directories that are known to hold the service's data, even if the file mounts nothing there."""
-        declared = self._image_details[self.images[service]]["Config"].get("Volumes") or ()
+        declared = self._image_details[self._image(service)]["Config"].get("Volumes") or ()
         return {*map(posixpath.normpath, (*declared, *(self._system.data if service in self.nodes else ())))}
 
     async def _create_services(self) -> None:
         """Complete the model, and create a container for each service."""
         services = self._model["services"]
         for name in services.keys() - {*self.nodes}:
-            services[name] = describe_service(services[name], self._image_details[self.images[name]], self._labels)
+            services[name] = describe_service(services[name], self._image_details[self._image(name)], self._labels)
         for node in self.nodes:
             self._templates[node] = services[node]
             name = self._define_node(node, node, "program", self._read_commands(node)[NO_ROLE])
@@ -224,16 +291,11 @@ class ComposeEnvironment(PodEnvironment):
         directory = self._project.file.parent
         await program.call(self._run_name, self._model, directory, arguments, _COMPOSE_TIMEOUT_S, _GRACE_S)
 
-    async def _run_beside(self, node: Node, *command: str) -> None:
-        """Run a command in the container of the node's agent, outside the launcher."""
-        work = partial(calls.run_in_container, name=self._agent_container(node), command=command)
-        await self._engine.call(f"run {command[0]} for {node}", work, calls.COPY_TIMEOUT_S)
-
     # -- starting services
 
     async def _start_due_services(self) -> str | None:
         """Start the services whose dependencies are met. Return what the others wait for; None if there are none."""
-        states, pending = await self._inspect_services(), self._project.services.keys() - self._started
+        states, pending = await self._inspect_services(), self._service_of.keys() - self._started
         try:
             waits = {name: self._dependencies.find_wait(name, states) for name in sorted(pending)}
         except ServiceExited as error:
@@ -242,8 +304,7 @@ class ComposeEnvironment(PodEnvironment):
             raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
         due = [name for name, wait in waits.items() if wait is None]
         nodes, helpers = [name for name in due if name in self.nodes], [name for name in due if name not in self.nodes]
-        if nodes and self._started.isdisjoint(self.nodes):
-            await self._cover_data()
+        await gather_all(map(self._cover_data, nodes))
         self._started.update(due)
         await gather_all([*map(self._start_first_time, nodes), *([self._start_services(helpers)] if helpers else [])])
         return next(filter(None, waits.values()), None)
@@ -251,11 +312,11 @@ class ComposeEnvironment(PodEnvironment):
     async def _start_services(self, names: Sequence[str]) -> None:
         await self._call_compose("up", "--detach", "--no-deps", "--no-recreate", *names)
 
-    async def _cover_data(self) -> None:
-        """Save what images and init containers have put into the nodes' volumes, and then start the layers."""
-        saves = (self._run_beside(node, "cp", "-aT", self._locations[node].data, _INITIAL_DATA) for node in self.nodes)
-        await gather_all(saves)
-        await self._layers.install(is_for_image=True, targets=self._data)
+    async def _cover_data(self, node: Node) -> None:
+        """Start the node's layers, now that its image and its init containers have filled its volumes."""
+        assert self._storage is not None
+        await self._data.fill(node, self._find_container(node))
+        await self._layers.install(is_for_image=True, targets={node: self._storage.data[node]}, as_init=True)
 
     async def _start_first_time(self, node: Node) -> None:
         await self._run_setup_commands(node)
@@ -289,17 +350,50 @@ class ComposeEnvironment(PodEnvironment):
         return is_restarting
 
     async def continue_startup(self) -> str | None:
-        """Start the helpers that have waited for nodes, and wait for all health checks."""
+        """Start the helpers that have waited for nodes, and wait for all health checks, jobs and ports."""
         wait, states = await self._start_due_services(), await self._inspect_services()
         for name, state in states.items():
-            if name == self._client_service and state.exit_code is not None:
-                hint = "keep it running, as with `command: [sleep, infinity]`"
-                raise UsageError(f"the client's service {name} {await self._describe_exit(name)}; {hint}")
-            if state.exit_code and name in self._helpers.keys() - self._failed_helpers:
-                self._failed_helpers.add(name)
-                self.say(f"the service {name} {await self._describe_exit(name)}")
-        starting = (name for name, state in states.items() if state.is_healthy is False and state.exit_code is None)
-        return next((describe_unhealthy(name, states[name]) for name in starting), wait)
+            if state.exit_code is not None and name in self._helpers.keys() - self._exited_helpers:
+                await self._note_exit(name, state.exit_code)
+        starting = [name for name, state in states.items() if state.is_healthy is False and state.exit_code is None]
+        if wait := next((describe_unhealthy(name, states[name]) for name in starting if name not in self._jobs), wait):
+            return wait
+        for job in self._jobs:
+            self._say_once(f"waiting for the job {job}")
+            return f"the job {job} has not finished"
+        healthy = [node for node in self.nodes if states[node].is_healthy]
+        return next(filter(None, await gather_all(map(self._check_port, healthy))), None)
+
+    async def _note_exit(self, helper: str, code: int) -> None:
+        if helper == self._client_service:
+            hint = "keep it running, as with `command: [sleep, infinity]`"
+            raise UsageError(f"the client's service {helper} {await self._describe_exit(helper)}; {hint}")
+        if code and helper in self._jobs and self._system.jobs:
+            raise EnvironmentFailure(f"the job {helper} {await self._describe_exit(helper)}")
+        if code:
+            self.say(f"warning: the service {helper} {await self._describe_exit(helper)}")
+        self._exited_helpers.add(helper)
+        self._jobs = [job for job in self._jobs if job != helper]
+
+    def abandon_jobs(self) -> bool:
+        guessed = [] if self._system.jobs else [job for job in self._jobs if job in self._started]
+        for job in guessed:
+            self._jobs.remove(job)
+            self.say(f"warning: {job} is still running, so it may be no job; list the real ones, as in `jobs: []`")
+        return bool(guessed)
+
+    async def _check_port(self, node: Node) -> str | None:
+        """Describe a healthy node that listens only on other ports. Raises `UsageError` if it keeps doing so."""
+        if (since_ns := self._unheard_since_ns.setdefault(node, self.now_ns())) is None:
+            return None
+        if not (elsewhere := (await self.find_port_use(node)).elsewhere):
+            self._unheard_since_ns[node] = None
+            return None
+        problem = f"{node} is healthy, but listens on {', '.join(elsewhere)}, not on port {self._locations[node].port}"
+        if self.now_ns() - since_ns > _PATIENCE_FOR_PORT * self._system.startup_timeout_s * 1e9:
+            hint = f"correct `port`, for each service if they differ: {{{self._service_of[node]}: PORT}}"
+            raise UsageError(f"{problem}; {hint}; if it opens that later, raise {describe_setting('startup_timeout')}")
+        return problem
 
     def _find_container(self, service: str) -> str:
         return self._current[service][NO_ROLE] if service in self.nodes else self._helpers[service]
@@ -308,7 +402,7 @@ class ComposeEnvironment(PodEnvironment):
         return await self._call_container(f"look at {service}", self._find_container(service), calls.inspect_service)
 
     async def _inspect_services(self) -> dict[str, ServiceState]:
-        """Return the states of the started services. A helper with no replicas has none."""
+        """Return the states of the started services."""
         started = [name for name in (*self.nodes, *self._helpers) if name in self._started]
         return await self.on_all(started, self._inspect)
 
@@ -322,25 +416,53 @@ class ComposeEnvironment(PodEnvironment):
 
     @property
     def may_have_old_data(self) -> bool:
-        return self._has_copies
+        return bool(self._storage and self._storage.copies)
 
     async def is_healthy(self, node: Node) -> bool | None:
         return (await self._inspect(node)).is_healthy
+
+    async def find_port_use(self, node: Node) -> PortUse:
+        if (use := await super().find_port_use(node)).listeners:
+            return use
+        return PortUse((), msgspec.convert(await self._call_agent(node, "list_other_endpoints"), tuple[str, ...]))
+
+    def list_helpers(self) -> tuple[str, ...]:
+        """A helper in the network of a node is a part of that, and one in that of a reachable helper is reachable."""
+        spared = [*self.nodes, *self._list_replicas(self._system.reachable), self._client_service]
+        addresses = {self._addresses.get(name or "") for name in spared}
+        running = sorted(self._helpers.keys() - self._exited_helpers)
+        return tuple(name for name in running if name in self._addresses and self._addresses[name] not in addresses)
+
+    async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
+        for name in sorted({*helpers} - self._addresses.keys()):
+            raise EnvironmentFailure(f"the project has no helper {short(name)}")
+        addresses = sorted({self._addresses[name] for name in helpers})
+        filters = {
+            node: FilterRequest(
+                "drop_helpers", {"sources": addresses * (node in deaf), "destinations": addresses * (node in mute)}
+            )
+            for node in (*deaf, *mute)
+        }
+        await self._set_filters(PacketFilter.CUT_HELPERS, filters)
 
     async def clear(self, node: Node) -> int:
         """Delete the node's data, and put back what its volumes held before its first start."""
         count = await super().clear(node)
         async with self._layers.maintenance(node):
-            await self._run_beside(node, "cp", "-aT", _INITIAL_DATA, self._locations[node].data)
+            await self._data.restore(node)
         return count
 
-    def _find_data_obstacle(self) -> str | None:
-        bare = [node for node, directories in self._data.items() if not directories]
-        hint = "mount one, or list the directory of its data as `data` in x-splitbrain"
-        return f"{bare[0]} has no volume that only it uses: {hint}" if bare else None
+    async def find_distortion(self) -> str | None:
+        try:
+            return await self._data.find_sharing() if self._storage else None
+        except EnvironmentFailure as failure:
+            return f"the nodes' data could not be checked: {failure}"
+
+    async def advise_data(self, stray: Mapping[Node, Sequence[str]]) -> str | None:
+        return await self._data.advise(stray, {node: self._find_container(node) for node in self.nodes})
 
     async def find_obstacles(self) -> Mapping[str, str]:
-        reason = self._find_data_obstacle()
+        reason = self._data.find_obstacle()
         return {**await super().find_obstacles(), **({Capability.DATA: reason} if reason else {})}
 
     async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
@@ -364,31 +486,3 @@ class ComposeEnvironment(PodEnvironment):
                 await self._engine.call(f"read the log of {name}", save, ENGINE_DEADLINE_S)
             except (EnvironmentFailure, OSError) as error:
                 self.say(f"{name}: no log: {error}")
-
-    # -- clients
-
-    async def _watch_published_ports(self, pool: ClientPool) -> None:
-        """Raise `UsageError` if a client is seen to use a published port. Looks less and less often."""
-        ports, delay_s = list_published_ports(self._project), _POLL_S
-        while ports:
-            pids = pool.list_pids()
-            for address, port in await asyncio.to_thread(list_connections, pids, ports) if pids else ():
-                if IPv4Address(address) not in self._used_subnet:
-                    problem = f"connects to the published port {port}, which belongs to your own running project"
-                    raise UsageError(f"the client {pool.command} {problem}; use SPLITBRAIN_ADDRESS and SPLITBRAIN_PORT")
-            delay_s *= 1.1 if pids else 1
-            await self.sleep(delay_s)
-
-    def _plan_client(
-        self, service: str, command: Sequence[str], _: Connections, node: Node, timeout_s: float
-    ) -> Launch:
-        mark = f"{self._token}-{secrets.token_hex(8)}"
-        variables = {**build_variables(*self._adapter_arguments(node), timeout_s), MARK_VARIABLE: mark}
-        options = [word for pair in variables.items() for word in ("--env", "=".join(pair))]
-        words = [*program.find_program(), "--project-name", self._run_name, "exec", "-T", *options, service, *command]
-        return Launch(words, {}, on_kill=lambda: self.spawn(self._kill_client(service, mark)))
-
-    async def _kill_client(self, service: str, mark: str) -> None:
-        kill = partial(kill_commands, agent=self._agent_container(self.nodes[0]), mark=mark)
-        with suppress(EnvironmentFailure):  # the teardown removes its container
-            await self._call_container("kill a client", self._helpers[service], kill)

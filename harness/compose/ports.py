@@ -6,17 +6,35 @@ fault could disturb it.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import struct
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 from splitbrain.harness.agent.processes.procfs import descendants
+from splitbrain.harness.clients.pool import ClientPool
 from splitbrain.harness.compose.project import Project
+from splitbrain.harness.errors import UsageError
 
 _ESTABLISHED = "01"
+_FIRST_DELAY_S = 0.1
+
+
+async def watch_published_ports(pool: ClientPool, project: Project, subnet: IPv4Network) -> None:
+    """Raise `UsageError` if a client uses a published port outside the run's subnet. Looks less and less often."""
+    ports, delay_s = list_published_ports(project), _FIRST_DELAY_S
+    while ports:
+        pids = pool.list_pids()
+        for address, port in await asyncio.to_thread(list_connections, pids, ports) if pids else ():
+            if IPv4Address(address) not in subnet:
+                problem = f"connects to the published port {port}, which belongs to your own running project"
+                raise UsageError(f"the client {pool.command} {problem}; use SPLITBRAIN_ADDRESS and SPLITBRAIN_PORT")
+        delay_s *= 1.1 if pids else 1
+        await asyncio.sleep(delay_s)
 
 
 def list_published_ports(project: Project) -> set[int]:

@@ -8,7 +8,7 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -45,13 +45,35 @@ def find_program() -> tuple[str, ...]:
     raise UsageError(f"{problem}: install version 2 or later, as `docker compose` or `docker-compose`")
 
 
-def read_model(file: Path, services: Sequence[str] = ()) -> Model:
-    """Return the project in the file, or these services with all that they need. Raises `UsageError`."""
-    status, text, errors = _query([*find_program(), "-f", str(file), "config", "--format", "json", *services])
+def read_model(files: Sequence[Path], services: Sequence[str] = (), profiles: Sequence[str] = ()) -> Model:
+    """Return the merged project in the files, or these services with all that they need. Raises `UsageError`."""
+    options = [*(f"--file={file}" for file in files), *(f"--profile={profile}" for profile in profiles)]
+    command = [*find_program(), *options, "config", *services]
+    parse: Callable[[str], Model] = json.loads
+    status, text, errors = _query([*command, "--format=json"])
+    if status != 0 and "SSHKey" in errors:  # Compose can print the path of a key only as YAML
+        from ruamel.yaml import YAML
+
+        (status, text, errors), parse = _query(command), YAML(typ="safe").load
     if status != 0:
-        raise UsageError(f"Compose cannot read {file}: {_find_last_line(errors)}")
-    model: Model = json.loads(text.replace("$$", "$"))
+        raise UsageError(f"Compose cannot read {' with '.join(map(str, files))}: {_find_last_line(errors)}")
+    model: Model = {"services": {}, **parse(text.replace("$$", "$"))}
+    for service in model["services"].values():
+        _repair(service)
     return model
+
+
+def _repair(service: Model) -> None:
+    """Rewrite the values that Compose prints in a form that it does not read."""
+    for name, limit in service.get("ulimits", {}).items():
+        service["ulimits"][name] = {"soft": 0, "hard": 0, **limit} if isinstance(limit, dict) else limit
+    for name, devices in service.get("blkio_config", {}).items():
+        if isinstance(devices, list):
+            service["blkio_config"][name] = [{key.lower(): value for key, value in item.items()} for item in devices]
+    if "memswap_limit" in service:
+        service["memswap_limit"] = int(service["memswap_limit"])
+    if "ssh" in service.get("build", {}):
+        service["build"]["ssh"] = [key.replace(": ", "=", 1) for key in service["build"]["ssh"]]
 
 
 async def call(

@@ -1,15 +1,16 @@
-"""A team's Compose project, and the settings in it that no run can keep away from the team's machine and data."""
+"""A team's Compose project, as Compose resolves it."""
 
 from __future__ import annotations
 
 import os
 import re
-import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
+from splitbrain.harness.compose.expansion import expand_hooks
 from splitbrain.harness.compose.program import Model, read_model
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
@@ -19,25 +20,40 @@ SECTION = "x-splitbrain"
 
 @dataclass(frozen=True)
 class Project:
-    """The absolute path of a Compose file, and its model. A run changes only copies of the model."""
+    """The absolute paths of Compose files, and their merged model. A run changes only copies of the model."""
 
-    file: Path
+    files: Sequence[Path]
     model: Model
 
     @classmethod
-    def load(cls, file: Path) -> Project:
-        """Read the file. Raises `UsageError`."""
-        if not file.is_file():
-            raise UsageError(f"{file}: no such file; give the path of a Compose file")
-        return cls(file.absolute(), {"services": {}, **read_model(file)})
+    def load(cls, *files: Path) -> Project:
+        """Read the files. Raises `UsageError`."""
+        for file in files:
+            if not file.is_file():
+                hint = "to merge files, repeat --compose" if "," in str(file) else "give the path of a Compose file"
+                raise UsageError(f"{file}: no such file; {hint}")
+        return cls([file.absolute() for file in files], expand_hooks(read_model(files)))
+
+    @property
+    def file(self) -> Path:
+        """The first file, to whose directory all paths are relative."""
+        return self.files[0]
 
     @property
     def services(self) -> dict[str, Model]:
         return dict(self.model["services"])
 
+    @cached_property
+    def all_services(self) -> dict[str, Model]:
+        """The services of all profiles, unless an inactive one lacks something, such as its `env_file`."""
+        with suppress(UsageError):
+            return dict(read_model(self.files, profiles=["*"])["services"]) | self.services
+        return self.services
+
     def find_variables(self) -> dict[str, str]:
-        """Return the environment variables that the file interpolates, and that are set."""
-        names = re.findall(r"(?<!\$)\$\{?(\w+)", self.file.read_text(encoding="utf-8", errors="replace"))
+        """Return the environment variables that the files interpolate, and that are set."""
+        text = "\n".join(file.read_text(encoding="utf-8", errors="replace") for file in self.files)
+        names = re.findall(r"(?<!\$)\$\{?(\w+)", text)
         return {name: os.environ[name] for name in sorted({*names} & os.environ.keys() - {"PWD", "HOME"})}
 
     def with_services(self, names: Collection[str]) -> Project:
@@ -45,38 +61,21 @@ class Project:
         if not (missing := [name for name in names if name not in self.services]):
             return self
         try:
-            more = read_model(self.file, missing)
+            return self._merge(read_model(self.files, missing))
         except UsageError as error:
             if (unknown := re.search(r"no such service: (\S+)", str(error))) is None:
                 raise
-            choices = short(", ".join(self.services), 300)
+            choices = short(", ".join(self.all_services), 300)
             raise UsageError(f"{self.file} has no service {unknown[1]}; choose from {choices}") from None
-        parts = ("services", "networks", "volumes", "secrets", "configs")
-        return Project(self.file, self.model | {part: self.model.get(part, {}) | more.get(part, {}) for part in parts})
 
-    def require_isolable(self, nodes: Collection[str]) -> None:
-        """Raise `UsageError` for the first setting with which a run could reach something that is not its own."""
-        for name, service in self.services.items():
-            for problem in _find_problems(service, name in nodes):
-                hint = "remove that" if name in nodes else "remove that, or give the service a profile to leave it out"
-                raise UsageError(f"{self.file}: the service {name} {problem}; {hint}")
+    def with_profiles(self, profiles: Collection[str]) -> Project:
+        """Return the project with the services of these profiles too. Raises `UsageError`."""
+        return self._merge(read_model(self.files, profiles=sorted(profiles))) if profiles else self
 
+    def without(self, names: Collection[str]) -> Project:
+        services = {name: service for name, service in self.services.items() if name not in names}
+        return Project(self.files, self.model | {"services": services})
 
-def _find_problems(service: Model, is_node: bool) -> Iterator[str]:
-    shared = [(key, str(service.get(key))) for key in ("network_mode", "pid", "ipc")]
-    for key, value in [*shared, *(("volumes_from", source) for source in service.get("volumes_from", ()))]:
-        if value == "host" or value.startswith("container:"):
-            yield f"has `{key}: {value}`, which it would share with what runs outside the test"
-    for key in ("provider", "use_api_socket"):
-        if service.get(key):
-            yield f"has `{key}`, with which it could change what runs outside the test"
-    paths = [mount["source"] for mount in service.get("volumes", ()) if mount["type"] == "bind"]
-    paths += [item.split(":")[0] if isinstance(item, str) else item["source"] for item in service.get("devices", ())]
-    for path in paths:
-        with suppress(OSError):
-            if stat.S_IFMT(Path(path).stat().st_mode) in (stat.S_IFSOCK, stat.S_IFBLK):
-                yield f"mounts {path}, through which it could change what is outside the test"
-    if is_node and (mode := service.get("network_mode", "bridge")) != "bridge":
-        yield f"has `network_mode: {mode}`, but a node needs an address"
-    if is_node and service.get("scale", service.get("deploy", {}).get("replicas", 1)) != 1:
-        yield "has replicas, but each node must be a service"
+    def _merge(self, more: Model) -> Project:
+        parts, more = ("services", "networks", "volumes", "secrets", "configs"), expand_hooks(more)
+        return Project(self.files, self.model | {part: self.model.get(part, {}) | more.get(part, {}) for part in parts})

@@ -14,13 +14,14 @@ _HEALTH_INTERVAL = "1s"
 
 def describe_service(original: Model, image: Model, labels: Mapping[str, str]) -> Model:
     """Return a service that runs exactly this image, given as the engine describes it."""
-    dropped = ("build", "profiles", "develop", "logging")  # the harness reads the logs from the engine
+    # The harness itself reads the logs from the engine, and starts the services in order.
+    dropped = ("build", "profiles", "develop", "logging", "depends_on")
     service = {key: copy.deepcopy(value) for key, value in original.items() if key not in dropped}
     # With the team's labels, a proxy of the team's own project might route requests to this run.
     service.update(image=image["Id"], pull_policy="never", labels=dict(labels))
     if "healthcheck" in service or image["Config"].get("Healthcheck"):
-        service["healthcheck"] = {**service.get("healthcheck", {}), "interval": _HEALTH_INTERVAL}
-        service["healthcheck"].pop("start_period", None)
+        check = {key: value for key, value in service.get("healthcheck", {}).items() if not key.startswith("start_")}
+        service["healthcheck"] = {**check, "interval": _HEALTH_INTERVAL}
     return service
 
 

@@ -1,4 +1,4 @@
-"""Decide when each service starts, as `depends_on` says.
+"""Decide when each service starts, as `depends_on` says, and which services are jobs that clients must wait for.
 
 Compose could do that, but the harness has to act in between: the disk layer must cover a volume after an init
 container has filled it, and a node's health check may pass only once the adapter has formed the cluster.
@@ -32,13 +32,31 @@ def describe_unhealthy(name: str, state: ServiceState) -> str:
 
 def is_restarted(service: Model, state: ServiceState) -> bool:
     """Return whether the service has exited in a way after which its restart policy starts it again."""
+    policy = _find_restart_policy(service)
+    return (
+        state.exit_code is not None and bool(policy) and not (policy.startswith("on-failure") and not state.exit_code)
+    )
+
+
+def _find_restart_policy(service: Model) -> str:
     deployed = service.get("deploy", {}).get("restart_policy")
     policy = str(deployed.get("condition", "any") if deployed else service.get("restart", "no"))
-    return (
-        state.exit_code is not None
-        and policy not in ("no", "none")
-        and not (policy.startswith("on-failure") and state.exit_code == 0)
-    )
+    return "" if policy in ("no", "none") else policy
+
+
+def guess_jobs(services: Mapping[str, Model], nodes: Collection[str], clients: Collection[str] = ()) -> list[str]:
+    """Return the helpers that depend on a node or on such a job, and show no sign of being a server."""
+
+    def is_job(name: str) -> bool:
+        service, check = services[name], services[name].get("healthcheck")
+        has_check = check and not check.get("disable") and check.get("test") != ["NONE"]
+        is_server = has_check or service.get("ports") or service.get("expose") or _find_restart_policy(service)
+        needs = [other for other in service.get("depends_on", ()) if other in services]
+        return (
+            name not in (*nodes, *clients) and not is_server and any(other in nodes or is_job(other) for other in needs)
+        )
+
+    return list(filter(is_job, services))
 
 
 class ServiceExited(EnvironmentFailure):
@@ -62,6 +80,11 @@ class Dependencies:
         jobs = {name: need for name, need in needs if need["condition"] == COMPLETED and not self._needs_node(name)}
         for node in nodes:
             self._needs[node] |= jobs
+
+    def wait_for_job(self, node: str, job: str) -> None:
+        """Let the node wait until the job has finished, unless that needs a node."""
+        if not self._needs_node(job):
+            self._needs[node][job] = {"condition": COMPLETED}
 
     def _needs_node(self, name: str) -> bool:
         return name in self._nodes or any(map(self._needs_node, self._needs[name]))

@@ -60,9 +60,13 @@ class StrayDataSearch:
             self._watched.add(node)
         return has_changes
 
+    async def list_files(self, node: str) -> list[str]:
+        """Return the watched files that the node has read back."""
+        return msgspec.convert(await self._call(node, "find", {}), list[str]) if node in self._watched else []
+
     async def find(self) -> StrayFiles | None:
         """Return the files of the first node that has read some of them back."""
         for node in sorted(self._watched):
-            if paths := msgspec.convert(await self._call(node, "find", {}), list[str]):
+            if paths := await self.list_files(node):
                 return StrayFiles(node, paths, self.home)
         return None

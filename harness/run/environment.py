@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
 _AUTO_CANDIDATES = ("docker", "local", "sim")
 """The candidates for `--env auto`, most realistic first. Environments on existing machines must be named explicitly."""
+_DATA_CAPABILITIES = (Capability.DATA, Capability.MEMBERSHIP)
 
 
 def require_known(name: str) -> None:
@@ -76,11 +78,16 @@ def create_environment(
     disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
     _require_environment(test)
     if test.environment == "docker":
-        from splitbrain.harness.compose.environment import ComposeEnvironment
+        from splitbrain.harness.compose.environment import ComposeEnvironment, Purpose
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
         from splitbrain.harness.environments.docker.system_image import PodEnvironment
 
-        return (ComposeEnvironment if test.fixed_nodes else PodEnvironment if system.image else DockerEnvironment)(
+        create: Callable[..., Environment] = PodEnvironment if system.image else DockerEnvironment
+        if test.fixed_nodes:
+            needs_data = "disk" in layers or bool(test.explore) or any(map(test.needs, _DATA_CAPABILITIES))
+            purpose = Purpose(needs_data, wants_disk_layer, partial(_require_faults, test, system))
+            create = partial(ComposeEnvironment, purpose=purpose)
+        return create(
             test.nodes,
             say,
             system,
@@ -112,6 +119,15 @@ def create_environment(
     has_disk_faults = test.needs(Capability.DISK) and ("disk" in layers or Capability.DISK not in system.lacks)
     keywords = {"mutant": test.mutant, "clock_base": "monotonic", "tuning": dict(test.settings())}
     return ProgramEnvironment(test.nodes, say, system, test.system, keywords, test.seed, has_disk_faults)
+
+
+def _require_faults(
+    test: Test, system: System, capabilities: frozenset[Capability], obstacles: Mapping[str, str]
+) -> None:
+    """Raise the `UsageError` that the run would raise once its cluster has formed."""
+    select_run_faults(test, system, test.environment, capabilities, obstacles)
+    if Capability.DISK in obstacles and (test.names_points or (test.needs_points and test.names_profile)):
+        raise UsageError(f"crash points are not possible: {obstacles[Capability.DISK]}")
 
 
 def require_possible(test: Test) -> None:

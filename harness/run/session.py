@@ -21,7 +21,7 @@ from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.clients.base import ANSWERS, Client, finish_clients, is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import PAUSED
-from splitbrain.harness.environments.base import Capability, Environment
+from splitbrain.harness.environments.base import Capability, Deployment, Environment, Programs
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -228,7 +228,8 @@ class Session:
         self.observations.programs = programs = await find_programs(
             self.environment, self.system, self.environment.is_formed
         )
-        self.observations.system_version = self._version.describe(programs, [*self.environment.images.values()])
+        images = await self.environment.identify_images() if isinstance(self.environment, Programs) else ()
+        self.observations.system_version = self._version.describe(programs, images)
         if self._policy.watches_exits:
             self.environment.spawn(self.cluster.exits.poll_forever())
         if self._policy.watches_machines:
@@ -341,6 +342,7 @@ class Session:
             self.observations.layer_failure = (
                 await self.environment.find_layer_failure(needs_disk=self.test.names_fault(DiskFault.name))
                 or retraction
+                or (await self.environment.find_distortion() if isinstance(self.environment, Deployment) else None)
             )
             self.observations.images = self.environment.images
             await stop_abandoned_faults(self.cluster)
@@ -520,6 +522,7 @@ class Session:
         Waits until all custom faults are stopped. The history records any that cannot be.
         """
         await driver.drive(nemesis(random_schedule.final_generator(faults)))
+        await self.cluster.helpers.finish()
         await start_after_expected_exits(self.cluster)
         await self.cluster.custom_faults.finish(self.test.recovery_limit_s)
 

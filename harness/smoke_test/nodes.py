@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.clients.base import Client, Definite, Indefinite
 from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, FormError
-from splitbrain.harness.environments.base import Capability, Node
+from splitbrain.harness.environments.base import Capability, Deployment, Node
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, query_status, short_repr
@@ -280,11 +280,17 @@ async def check_data(fixture: Fixture) -> str:
         if await search.watch(node, is_up=True):
             _require_capability(fixture, Capability.KILL)
             await _restart_and_read(fixture, search, node)
-        if (files := await search.find()) is not None:
+        if not isinstance(environment, Deployment) and (files := await search.find()) is not None:
             is_shared = environment.name == LocalEnvironment.name and not files.paths[0].startswith(
                 ("/tmp/", f"{environment.location(node).directory}/")
             )
             raise StepFailed(f"{node} writes to {files.paths[0]}, {_SHARED}" if is_shared else str(files))
+    if isinstance(environment, Deployment):
+        stray = await environment.on_all(environment.nodes, search.list_files)
+        if distortion := await environment.find_distortion():
+            raise StepFailed(distortion)
+        if advice := await environment.advise_data(stray):
+            raise (StepFailed if any(stray.values()) else NotApplicable)(advice)
     return f"nodes keep no data outside {search.home}"
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from splitbrain.harness.errors import UsageError
@@ -14,6 +16,24 @@ if TYPE_CHECKING:
 
 def is_compose_file(name: str) -> bool:
     return name.endswith((".yml", ".yaml"))
+
+
+def split_compose_files(name: str) -> list[str]:
+    """Return the files in the name of a system. As in COMPOSE_FILE, colons separate those that are merged."""
+    return re.split(r"(?:(?<=\.yml)|(?<=\.yaml)):", name)
+
+
+def join_compose_files(files: object) -> str:
+    """Return the name of the system for a path, or for a list of paths."""
+    return ":".join(map(str, files if isinstance(files, list | tuple) else [files]))
+
+
+def map_files(code: str, convert: Callable[[str], object]) -> str:
+    """Convert the paths of Compose files, or the path in `file.py:Name`. Other names are unchanged."""
+    if is_compose_file(code):
+        return join_compose_files([*map(convert, split_compose_files(code))])
+    file, colon, attribute = code.partition(":")
+    return f"{convert(file)}{colon}{attribute}" if file.endswith(".py") else code
 
 
 def find_system_flag(name: str) -> str:

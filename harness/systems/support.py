@@ -68,3 +68,9 @@ def find_client_command(system: type[System], option: str | None = None) -> Clie
 
 def _get_class(system: System | type[System]) -> type[System]:
     return system if isinstance(system, type) else type(system)
+
+
+def find_fixed_nodes(system: type[System], count: int | None) -> tuple[str, ...]:
+    """Return the nodes of a system that names them: `count` of them if that is possible, else those by default."""
+    fixed = system.list_fixed_nodes()
+    return system.list_fixed_nodes(count) if fixed and count not in (None, len(fixed)) else fixed

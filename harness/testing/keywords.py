@@ -15,7 +15,7 @@ from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.scenario_file import load_scenario
-from splitbrain.harness.systems import SYSTEMS, choose_system
+from splitbrain.harness.systems import SYSTEMS, choose_system, join_compose_files
 from splitbrain.harness.test import Test
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
@@ -28,7 +28,7 @@ def define_case(
     schedule: Iterable[FaultWindow | Mapping[str, object]] | None = None,
     operations: Iterable[ScheduledOperation | Mapping[str, object]] | None = None,
     scenario: Sequence[str] | str | Path | None = None,
-    compose: str | Path | None = None,
+    compose: str | Path | Sequence[str | Path] | None = None,
     **overrides: Any,  # noqa: ANN401 - validated here
 ) -> Test:
     """Return the test that `splitbrain run` would define with these options, but with `DEFAULTS` as defaults.
@@ -40,7 +40,9 @@ def define_case(
     if unknown := [name for name in overrides if name not in OPTIONS]:
         known = [*OPTIONS, "compose", "schedule", "scenario", "operations"]
         raise UsageError(f"{', '.join(unknown)}: unknown option; choose from {', '.join(known)}")
-    if (system := choose_system(overrides.get("system"), None if compose is None else str(compose))) is not None:
+    if (
+        system := choose_system(overrides.get("system"), None if compose is None else join_compose_files(compose))
+    ) is not None:
         overrides["system"] = system
     if scenario is not None and schedule is not None:
         raise UsageError("scenario: it cannot be combined with `schedule`")

@@ -22,7 +22,8 @@ Parameters = Mapping[str, Parameter]
 T = TypeVar("T")
 
 ComposeFlag = Annotated[
-    str | None, Flag("--compose", metavar="FILE", help="The Compose file to test, in place of --system.")
+    str | None,
+    Flag("--compose", metavar="FILE", help="The Compose file to test, in place of --system. Repeat it to merge files."),
 ]
 
 

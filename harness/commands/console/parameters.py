@@ -15,6 +15,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable
 from importlib import import_module
+from itertools import product
 from pathlib import Path
 from types import NoneType
 from typing import Any, NamedTuple, get_args, get_origin
@@ -130,6 +131,8 @@ def _build_parameter(parameter: inspect.Parameter) -> click.Parameter:
 
 def _combine_values(context: click.Context, option: click.Parameter, values: tuple[Any, ...]) -> object:
     """Join the values of a repeated list. Otherwise the last value counts, as scripts expect, and a notice says so."""
+    if option.name == "compose" and values:  # as with -f; in a campaign, each value may list alternatives
+        return ",".join(map(":".join, product(*(value.split(",") for value in values))))
     kept = values[-1:]
     if option.name == "tuning" and values:
         values = tuple(",".join(values).split(","))

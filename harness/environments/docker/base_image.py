@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import shutil
 import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -75,6 +77,23 @@ async def image_id(engine: DockerEngine, name: str) -> str | None:
             return None
 
     return await engine.call(f"look for the image {name}", look_up)
+
+
+def has_containerd_store(client: DockerClient) -> bool:
+    """Return whether every build gives an image a new id, and deletes the image whose only tag it takes."""
+    return ["driver-type", "io.containerd.snapshotter.v1"] in (client.api.info().get("DriverStatus") or ())
+
+
+async def identify_content(engine: DockerEngine, image: str) -> str:
+    """Given the id of an image, return a digest that stays the same if the image is built again from the cache."""
+
+    def identify(client: DockerClient) -> str:
+        if not has_containerd_store(client):
+            return image
+        details = client.images.get(image).attrs
+        return sha256(json.dumps([details["RootFS"], details["Config"]], sort_keys=True).encode()).hexdigest()
+
+    return await engine.call("look at an image", identify)
 
 
 async def _pull(engine: DockerEngine, say: Callable[[str], None], name: str) -> None:

@@ -19,7 +19,7 @@ from splitbrain.harness.agent.layers import CLOCK, DISK, LAUNCHER
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation
 from splitbrain.harness.environments.docker import containers, resources
-from splitbrain.harness.environments.docker.base_image import require_image
+from splitbrain.harness.environments.docker.base_image import identify_content, require_image
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S, UnmodifiedImageEnvironment
 from splitbrain.harness.environments.real.tasks import gather_all
@@ -70,9 +70,13 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         names = filter(None, (self._system.image, self._system.upgrade_image))
         return {name: await require_image(self._engine, self.say, name) for name in names}
 
+    async def identify_images(self) -> Sequence[str]:
+        contents = {image: await identify_content(self._engine, image) for image in {*self.images.values()}}
+        return [contents[image] for image in self.images.values()]
+
     async def _start_nodes(self) -> None:
         await gather_all(self._call_agent(node, "share") for node in self.nodes)
-        await self._layers.install(is_for_image=True)
+        await self._layers.install(is_for_image=True, as_init=DISK in self._layers.wanted)
         await gather_all(map(self._start_first_time, self.nodes))
 
     def _find_launcher(self, node: Node) -> str | None:
