@@ -102,7 +102,7 @@ class NodeData:
         elif bare := [node for node, paths in storage.data.items() if not paths]:
             directories = [path for paths in storage.data.values() for path in paths][:1]
             if not directories or storage.listed:
-                return f"{bare[0]} has no volume, and was not seen to store data, so disk faults are not possible"
+                return f"{bare[0]} has no volume, and was not seen to store data, so leave out disk faults"
             problem = f"{bare[0]} stores no data, but disk faults need a directory in every node"
         else:
             return None

@@ -96,7 +96,6 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         """The service of each node, without what differs between its containers."""
         self._image_details: dict[str, Model] = {}
         self._storage: Storage | None = None
-        self._addresses: Mapping[str, str] = {}
         self._restarts: dict[Node, tuple[int, int]] = {}
         """How often in a row each node has been restarted after an exit, and when it may be again."""
         self._unstarted: dict[str, str] = {}
@@ -143,10 +142,13 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         }
 
     def _plan_network(self) -> network.Network:
-        addresses = {node: location.address for node, location in self._locations.items()}
         agents = {node: self._agent_container(node) for node in self.nodes}
-        self._addresses = network.add_helper_addresses(self._original, self._used_subnet, addresses)
-        return network.move_to_network(self._original, self._run_name, self._used_subnet, addresses, agents)
+        return network.move_to_network(self._original, self._run_name, self._used_subnet, self._addresses, agents)
+
+    @property
+    def _addresses(self) -> Mapping[str, str]:
+        nodes = {node: location.address for node, location in self._locations.items()}
+        return network.add_helper_addresses(self._original, self._used_subnet, nodes)
 
     def _describe_agent(self, node: Node, image: str, published_on: str | None) -> resources.ContainerSpec:
         host, spec = self._plan_network().hosts[node], super()._describe_agent(node, image, published_on)

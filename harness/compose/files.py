@@ -12,6 +12,8 @@ from pathlib import Path
 from splitbrain.harness.compose.program import Model
 
 _MAX_ENTRIES, _MAX_TEXT_BYTES = 10_000, 1 << 20
+_NOT_FILES = (("dev",), ("proc",), ("sys",))
+"""Monitoring services mount these, where a read may block."""
 
 
 def list_mounted(model: Model, service: Model) -> list[str]:
@@ -39,7 +41,8 @@ def read_texts(roots: Iterable[str]) -> Iterator[tuple[str, str]]:
     for path in (path for root in sorted({*roots}) for path in list_entries(root)):
         with suppress(OSError, UnicodeDecodeError):
             if (
-                path.is_file()
+                path.parts[1:2] not in _NOT_FILES
+                and path.is_file()
                 and 0 < path.stat().st_size <= _MAX_TEXT_BYTES
                 and b"\0" not in (data := path.read_bytes())
             ):

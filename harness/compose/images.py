@@ -9,6 +9,7 @@ import shutil
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from copy import deepcopy
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -78,13 +79,13 @@ class _BuildPlan:
         build, tag = service["build"], str(service["image"])
         if name in self.builds or tag in dependents:
             return tag
-        contexts = build["additional_contexts"] = dict(build.get("additional_contexts", {}))
+        contexts = build.get("additional_contexts", {})
         rebase = partial(self._rebase, dependents=(*dependents, tag))
         for key, source in contexts.items():
             if source.startswith("service:"):
                 self.add(source.removeprefix("service:"), (*dependents, tag))
             elif source.startswith(prefix := "docker-image://"):
-                contexts[key] = prefix + (rebase(source.removeprefix(prefix)) or source.removeprefix(prefix))
+                contexts[key] = f"{prefix}{base}" if (base := rebase(source.removeprefix(prefix))) else source
         file = Path(build["context"], build.get("dockerfile", "Dockerfile"))
         if "dockerfile_inline" in build:
             build["dockerfile_inline"] = _replace_images(build["dockerfile_inline"], build, rebase)
@@ -123,7 +124,7 @@ def _replace_images(dockerfile: str, build: Model, rebase: Callable[[str], str |
     def replace(match: re.Match[str]) -> str:
         image = expand(match[2].strip("\"'"))
         is_stage = image in stages and not re.match(rf"(?i)\s+AS\s+{re.escape(image)}\s", dockerfile[match.end() :])
-        is_local = is_stage or image in build["additional_contexts"]
+        is_local = is_stage or image in build.get("additional_contexts", ())
         return match[1] + ((None if is_local else rebase(image)) or match[2])
 
     return re.sub(_IMAGE_REFERENCE, replace, dockerfile)
@@ -131,7 +132,7 @@ def _replace_images(dockerfile: str, build: Model, rebase: Callable[[str], str |
 
 def _describe_build(service: Model) -> Model:
     """Return a service that only builds the image, under a tag that equal builds share."""
-    build = {key: value for key, value in service["build"].items() if key not in ("tags", "cache_to")}
+    build = {key: deepcopy(value) for key, value in service["build"].items() if key not in ("tags", "cache_to")}
     build["labels"] = {**build.get("labels", {}), f"{LABEL}.image": "compose"}
     described = {"build": build, **({"platform": service["platform"]} if "platform" in service else {})}
     return {**described, "image": f"{_NAME}:{sha256(json.dumps(described, sort_keys=True).encode()).hexdigest()[:12]}"}

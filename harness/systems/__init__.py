@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from splitbrain.harness.compose.names import join_compose_files, split_compose_files
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.registry import OpenRegistry
@@ -16,16 +16,6 @@ if TYPE_CHECKING:
 
 def is_compose_file(name: str) -> bool:
     return name.endswith((".yml", ".yaml"))
-
-
-def split_compose_files(name: str) -> list[str]:
-    """Return the files in the name of a system. As in COMPOSE_FILE, colons separate those that are merged."""
-    return re.split(r"(?:(?<=\.yml)|(?<=\.yaml)):", name)
-
-
-def join_compose_files(files: object) -> str:
-    """Return the name of the system for a path, or for a list of paths."""
-    return ":".join(map(str, files if isinstance(files, list | tuple) else [files]))
 
 
 def map_files(code: str, convert: Callable[[str], object]) -> str:

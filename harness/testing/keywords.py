@@ -9,13 +9,14 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.compose.names import join_compose_files
 from splitbrain.harness.definition import define
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.options import OPTIONS, Options
 from splitbrain.harness.scenario_file import load_scenario
-from splitbrain.harness.systems import SYSTEMS, choose_system, join_compose_files
+from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.test import Test
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}

@@ -91,7 +91,7 @@ class Team:
 
     def _describe_section(self):
         client = {"service": "tools", "command": ["/client"]}
-        return {"nodes": ["kv1", "kv2", "a-service-with-a-long-name"], "port": 7000, "client": client}
+        return {"nodes": ["kv1", "kv2", "a-service-with-a-long-name"], "port": 7000, "client": client, "jobs": []}
 
     def _list_services(self):
         shell = find_shell_image()

@@ -82,8 +82,12 @@ async def _query_python_abi(engine: DockerEngine, image: str) -> str:
 
     def run_command(client: DockerClient) -> str:
         labels = Owner.current().labels() | {RUN_LABEL: f"{NAME}-{secrets.token_hex(4)}"}
-        output: bytes = client.containers.run(image, command, remove=True, network_mode="none", labels=labels)
-        return output.decode().strip()
+        container = client.containers.run(image, command, detach=True, network_mode="none", labels=labels)
+        try:
+            container.wait()  # Podman may lose lines of a log that is followed
+            return container.logs(stderr=False).decode().strip()
+        finally:
+            container.remove(force=True)
 
     return await engine.call(f"ask the Python of {image}", run_command, deadline_s=_REQUEST_DEADLINE_S)
 

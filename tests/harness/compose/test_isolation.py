@@ -138,13 +138,18 @@ def test_services_keep_their_names_and_follow_new_addresses():
         original, "run", IPv4Network("10.0.0.0/24"), {"kv1": "10.0.0.11"}, {"kv1": "agent"}
     )
     command = ["--peers=10.0.0.11:1,10.0.0.254", "--allow=10.0.0.0/24", "172.20.0.100"]
+    machine = [f"{name}.internal:10.0.0.255" for name in ("gateway.docker", "host.containers", "host.docker")]
+    aliases = ["helper", "team-helper-1", "helper.theirs", "team-helper-1.theirs"]
     assert model["services"] == {
         "kv1": {"network_mode": "container:agent", "command": command},
-        "helper": {"networks": {"default": {"aliases": ["helper", "team-helper-1"], "ipv4_address": "10.0.0.254"}}},
+        "helper": {"networks": {"default": {"aliases": aliases, "ipv4_address": "10.0.0.254"}}, "extra_hosts": machine},
         "sidecar": {"network_mode": "container:agent"},
     }
     assert model["networks"] == {"default": {"name": "run", "external": True}}
-    assert hosts == {"kv1": (["kv1", "first", "one", "db", "linked"], {"hostname": "one"})}
+    names = ["kv1", "first", "one", "db", "linked"]
+    assert hosts == {
+        "kv1": ([*names, *(f"{name}.theirs" for name in names)], {"hostname": "one", "extra_hosts": machine})
+    }
     assert (original, len(notices)) == (before, 2)
 
 

@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import socket
 import subprocess
+from contextlib import nullcontext
+from pathlib import Path
 
 import msgspec
 import pytest
 from ruamel.yaml import YAML
 
 from splitbrain import Event
+from splitbrain.harness.campaign.create import resolve_defaults
+from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.compose import program
+from splitbrain.harness.compose.images import _BuildPlan
 from splitbrain.harness.compose.project import Project
 from splitbrain.harness.compose.section import suggest_section
+from splitbrain.harness.compose.system import list_jobs
 from splitbrain.harness.definition import define, format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
@@ -34,6 +41,7 @@ from splitbrain.harness.testing.keywords import define_case
 from support.compose import require_compose, require_program, run, write_project
 
 SERVICES = {name: {"image": "kv", "ports": [f"1700{index}:7000"]} for index, name in enumerate(["kv1", "kv2", "kv3"])}
+READY = json.dumps({"type": "ready", "operations": ["read", "write"]})
 SECTION = {"nodes": [*SERVICES], "port": 7000, "client": ["true"]}
 
 
@@ -92,6 +100,11 @@ def test_of_inactive_profiles_only_the_named_services_run(tmp_path):
         ({"port": 0}, "port"),
         ({"port": 17000}, " 7000"),
         ({"prot": 1}, "port"),
+        ({"port": {"kv1": 1, "kv2": 2}}, "kv3"),
+        ({"port": {"kv1": 1, "kv2": 2, "kv3": 0}}, "port"),
+        ({"jobs": ["kv1"]}, "jobs"),
+        ({"jobs": ["form"]}, "form"),
+        ({"reachable": ["proxy"]}, "proxy"),
         ({"client": []}, "client"),
         ({"client": {"service": "tools", "command": ["c"]}}, "tools"),
         ({"client": {"service": "kv1", "command": ["c"]}}, "kv1"),
@@ -118,7 +131,8 @@ def test_a_file_that_describes_no_test_is_bad_input(tmp_path, text):
     [
         ("kv1", {"network_mode": "host"}),
         ("kv1", {"network_mode": "none"}),
-        ("kv1", {"deploy": {"replicas": 3}}),
+        ("kv1", {"deploy": {"replicas": 0}}),
+        ("kv1", {"scale": 2, "networks": {"default": {"ipv4_address": "172.29.0.2"}}}),
         ("helper", {"network_mode": "host"}),
         ("helper", {"network_mode": "container:theirs"}),
         ("helper", {"pid": "host"}),
@@ -187,6 +201,155 @@ def test_init_takes_a_primary_for_a_node_and_an_init_container_for_none(tmp_path
     file = write_project(tmp_path, services | {"init": {"image": "kv", "volumes": ["/data"]}})
     section = YAML().load(suggest_section(Project.load(file), ["./client"]))["x-splitbrain"]
     assert section == {"nodes": ["primary", "replica1", "replica2"], "port": 6379, "client": ["./client"]}
+
+
+def named(stem, count=3, **settings):
+    return {f"{stem}{number}": {"image": "all", **settings} for number in range(1, count + 1)}
+
+
+@pytest.mark.parametrize(
+    ("services", "nodes", "port", "candidates"),
+    [
+        (
+            named("etcd", command="etcd") | named("pg", 2) | {"lb": {"image": "all", "ports": [5000]}},
+            "pg1 pg2",
+            "PORT",
+            "etcd3",
+        ),
+        (
+            named("etcd", command="etcd") | {"app": {"image": "app", "depends_on": ["etcd1"]}},
+            "etcd1 etcd2 etcd3",
+            "PORT",
+            "",
+        ),
+        (named("server") | {"client": {"image": "all"}}, "server1 server2 server3", "PORT", ""),
+        (named("kv", 2, profiles=["a"], ports=[8222, 4222]), "kv1 kv2", 4222, "8222"),
+        ({f"kv{n}": {"image": "kv", "ports": [7000 + n]} for n in (1, 2)}, "kv1 kv2", {"kv1": 7001, "kv2": 7002}, ""),
+        (named("exporter", 4) | {"db": {"image": "db", "scale": 2}, "web": {"image": "web"}}, "db", "PORT", "web"),
+        ({"a": {"image": "seed", "depends_on": ["db"]}, "db": {"image": "db"}}, "db", "PORT", ""),
+    ],
+    ids=["coordinator", "only-coordinator", "client", "profile", "ports", "replicas", "job"],
+)
+def test_init_proposes_servers_and_lists_the_other_candidates(tmp_path, services, nodes, port, candidates):
+    text = suggest_section(Project.load(write_project(tmp_path, services)), ["./client"])
+    assert YAML().load(text)["x-splitbrain"] == {"nodes": nodes.split(), "port": port, "client": ["./client"]}
+    assert candidates in text
+
+
+def test_the_profiles_of_the_nodes_are_active_except_for_refused_helpers(tmp_path, capsys):
+    services = {name: {"image": "kv", "profiles": ["cluster"]} for name in ("kv1", "form", "spy")}
+    services["spy"]["pid"] = "host"
+    assert load(tmp_path, services, nodes=["kv1"]).project.services.keys() == {*SERVICES, "form"}
+    assert " spy " in capsys.readouterr().err
+
+
+def test_a_job_depends_on_a_node_and_is_no_server(tmp_path):
+    signs = {"ports": [1], "expose": [1], "restart": "always", "healthcheck": {"test": "true"}, "depends_on": []}
+    helper = {"image": "kv", "depends_on": ["kv1"]}
+    services = {key: helper | {key: value} for key, value in signs.items()}
+    services |= {"tools": helper, "form": helper | {"restart": "no"}, "seed": helper | {"depends_on": ["form"]}}
+    assert list_jobs(load(tmp_path, services, client={"service": "tools", "command": "c"})) == ["form", "seed"]
+
+
+@pytest.mark.parametrize(
+    ("given", "variables", "is_named"),
+    [
+        ("compose.yml", "", True),
+        ("compose.yml:compose.override.yml", "", False),
+        ("compose.yml", "COMPOSE_FILE=compose.yml", False),
+    ],
+)
+def test_an_override_file_is_named_if_compose_would_merge_it(tmp_path, monkeypatch, capsys, given, variables, is_named):
+    monkeypatch.chdir(write_project(tmp_path, SERVICES, SECTION).parent)
+    Path(".env").write_text(variables)
+    Path("compose.override.yml").write_text("x-splitbrain: {port: 1}\nservices: {}")
+    assert SYSTEMS.find(given).port == (1 if ":" in given else 7000)
+    assert ("--compose compose.override.yml" in capsys.readouterr().err) == is_named
+
+
+def test_merged_files_are_one_system_everywhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(write_project(tmp_path, SERVICES, SECTION).parent)
+    for name in "ab":
+        Path(f"{name}.yml").write_text("services: {kv1: {image: other}}")
+    test = define_case(seed=1, compose=["compose.yml", Path("a.yml")])
+    assert parse_run_command(format_command(test))[0].system == test.system == "compose.yml:a.yml"
+    assert 'system="../compose.yml:../a.yml"' in render_live_test(test, None, tmp_path / "tests")
+    done = run(tmp_path, "campaign", "--compose", "compose.yml", "--compose", "a.yml,b.yml", "--seeds", 1, "--dry-run")
+    assert [f"compose.yml:{name}.yml" in done.stdout for name in "ab"] == [True, True], done.stderr
+
+
+def test_nodes_scales_the_one_service_with_replicas(tmp_path):
+    file = str(
+        write_project(
+            tmp_path, {"main": {"image": "kv"}, "kv": {"image": "kv", "scale": 2}}, SECTION | {"nodes": ["main", "kv"]}
+        )
+    )
+    assert define(Options(system=file), 1).nodes == ("main", "kv-1", "kv-2")
+    assert define(Options(system=file, nodes=5), 1, given=["nodes"]).nodes == ("main", "kv-1", "kv-2", "kv-3", "kv-4")
+    with pytest.raises(UsageError, match="--nodes"):
+        define(Options(system=file, nodes=1), 1)
+    for axes, count in (({}, 3), ({"nodes": [5]}, 5)):
+        plan = load_plan(
+            None, {"axes": {"system": [file], **axes}, "seeds": {"count": 1}, "client": shlex.join(["echo", READY])}
+        )
+        assert [resolve_defaults(cell, plan, "docker").nodes for cell in expand_cells(plan)] == [count]
+
+
+@pytest.mark.parametrize("settings", [{"privileged": True}, {"volumes": ["./run:/run:ro"]}])
+def test_a_risky_service_runs_with_a_warning(tmp_path, monkeypatch, capsys, settings):
+    (tmp_path / "run/engine").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path)
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind("run/engine/api.sock")
+    assert "risky" in load(tmp_path, {"risky": {"image": "kv", **settings}}).project.services
+    assert " risky " in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("service", "settings", "is_refused"),
+    [
+        ("kv1", {"command": "--peer host.docker.internal:17001"}, True),
+        ("kv1", {"extra_hosts": ["outside:host-gateway"], "volumes": ["./peers:/peers:ro"]}, True),
+        ("form", {"command": "form host.docker.internal:17001", "depends_on": ["kv1"]}, True),
+        ("kv1", {"command": "--advertise host.docker.internal:17000"}, False),
+        ("monitor", {"command": "scrape host.docker.internal:17001"}, False),
+    ],
+)
+def test_nodes_that_meet_at_published_ports_are_refused(tmp_path, service, settings, is_refused):
+    (tmp_path / "peers").write_text("outside:17001")
+    with pytest.raises(UsageError, match=r"\A.*kv2:7000\Z") if is_refused else nullcontext():
+        assert service in load(tmp_path, {service: SERVICES["kv1"] | {"ports": []} | settings}).project.services
+
+
+def test_compose_reads_back_the_model(tmp_path):
+    (tmp_path / "key").touch()
+    limits = {"ulimits": {"core": 0, "nofile": {"soft": 0, "hard": 9}}, "memswap_limit": -1}
+    limits["blkio_config"] = {"device_read_bps": [{"path": "/dev/sda", "rate": "1mb"}]}
+    for service in (limits | {"image": "kv"}, limits | {"build": {"context": ".", "ssh": ["id=./key"]}}):
+        model = Project.load(write_project(tmp_path, {"kv": service})).model
+        (tmp_path / "again.yml").write_text(json.dumps(model))
+        assert Project.load(tmp_path / "again.yml").model == model
+        assert model["services"]["kv"]["ulimits"]["core"] == {"soft": 0, "hard": 0}
+
+
+@pytest.mark.parametrize(
+    ("dockerfile", "count"),
+    [
+        ("FROM base", 1),
+        ("from --platform=linux/amd64 docker.io/library/base:latest AS base\nFROM base", 1),
+        ("ARG TAG=latest\nFROM base:${TAG}", 1),
+        ("FROM debian\nCOPY --from=base / /\nRUN --mount=type=bind,from=base,target=/b true", 2),
+        ("FROM debian AS base\nFROM base", 0),
+        ("FROM base:1\nFROM kv", 0),
+    ],
+)
+def test_a_dockerfile_names_our_build_of_its_base(tmp_path, dockerfile, count):
+    (tmp_path / "Dockerfile").write_text(dockerfile + "\n")
+    services = {"kv": {"image": "kv", "build": "."}, "z": {"image": "base", "build": "elsewhere"}}
+    plan = _BuildPlan(Project.load(write_project(tmp_path, services)), tmp_path)
+    plan.add("kv")
+    text = Path(tmp_path, plan.builds["kv"]["build"]["dockerfile"]).read_text()
+    assert ([*plan.builds], text.count("splitbrain-compose:")) == (["z", "kv"] if count else ["kv"], count)
 
 
 def test_the_catalogue_knows_which_file_and_client_a_run_tested(file):
