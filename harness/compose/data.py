@@ -72,7 +72,8 @@ class NodeData:
             return None
         if self._storage.listed and self._storage.separates:
             return f"in {bare[0]}, all of `data` is a tmpfs or is read-only: remove that mount"
-        return f"{bare[0]} has no volume that only it uses: `splitbrain try` prints the line `data` to add to {SECTION}"
+        hint = f"if it stores data, `splitbrain try` prints the line `data` for {SECTION}; if not, leave the fault out"
+        return f"{bare[0]} has no volume that only it uses: {hint}"
 
     async def find_sharing(self) -> str | None:
         """Describe a sign that the nodes need to see each other's files in a mount of which each has a copy."""
@@ -92,7 +93,7 @@ class NodeData:
         for node in [node for node, files in stray.items() if files]:
             added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
             found[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in stray[node]})
-        for node in [node for node, directories in found.items() if "/" in directories]:
+        for node in [node for node, directories in found.items() if {"/", VOLUME} & {*directories}]:
             return (
                 f"{node} keeps data in {short(stray[node][0])}, which no power failure reaches; move it to a directory"
             )

@@ -223,7 +223,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 await self._call_agent(first, "write_bytes", name=name, data=text.encode())
         assert self.stray_data is not None
         for node, directories in storage.data.items():
-            self.stray_data.add_volumes(node, directories)
+            self.stray_data.add_volumes(node, [*directories, f"{resources.VOLUME}/{calls.COPIES}"])
             for job in self._jobs if system.jobs and self._purpose.needs_data else ():
                 if storage.fills(job, node):
                     self._dependencies.wait_for_job(node, job)
@@ -453,6 +453,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         async with self._layers.maintenance(node):
             await self._data.restore(node)
         return count
+
+    async def describe_stray_data(self) -> str | None:
+        description = await super().describe_stray_data()
+        return description and f"{description}; or add the line `data` that `splitbrain try` prints"
 
     async def find_distortion(self) -> str | None:
         try:

@@ -48,6 +48,17 @@ def warn_of_omitted_files(project: Project) -> None:
         _warn(f"`docker compose up` would also merge {', '.join(omitted)}, which this test leaves out; add it: {flags}")
 
 
+def warn_of_unmounted(project: Project, copied: Collection[str]) -> None:
+    """Name the entries of `copied` that have no effect."""
+    sources = [Path(path) for service in project.services.values() for path in list_mounted(project.model, service)]
+    sources += [
+        Path(volume.get("driver_opts", {}).get("device", "")) for volume in project.model.get("volumes", {}).values()
+    ]
+    for name in copied:
+        if not any(map(Path(os.path.normpath(project.file.parent / name)).is_relative_to, sources)):
+            _warn(f"`copied` has {name}, which no service mounts; give the path as it is in `volumes`")
+
+
 def leave_out_refused(project: Project, optional: Collection[str]) -> Project:
     """Return the project without those of the `optional` helpers that would be refused."""
     problems = {name: next(_find_problems(project.services[name]), None) for name in sorted(optional)}
@@ -64,11 +75,11 @@ def require_isolable(project: Project, nodes: Collection[str], jobs: Collection[
     for name, service in project.services.items():
         for problem in (*_find_problems(service), *(_find_node_problems(service) if name in nodes else ())):
             hint = "remove that" if name in nodes else "remove that, or give the service a profile to leave it out"
-            raise UsageError(f"{project.file}: the service {name} {problem}; {hint}")
+            raise UsageError(f"{project}: the service {name} {problem}; {hint}")
     for name in (*nodes, *jobs):
-        for used, direct in _find_detours(project, name, nodes):
-            problem = f"reaches a node at {used}, which is a port of your own running project"
-            raise UsageError(f"{project.file}: the service {name} {problem}; use the node's name, as in {direct}")
+        if detours := dict(_find_detours(project, name, nodes)):
+            problem = f"reaches nodes through the ports of your own running project, at {', '.join(detours)}"
+            raise UsageError(f"{project}: the service {name} {problem}; instead, use {', '.join(detours.values())}")
 
 
 def _find_risks(service: Model) -> Iterator[str]:

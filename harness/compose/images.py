@@ -54,7 +54,7 @@ async def ensure_images(engine: DockerEngine, say: Callable[[str], None], projec
         try:
             images[name] = await require_image(engine, say, service["image"])
         except UsageError as error:
-            raise UsageError(f"{project.file}: service {name}: {error}; build it, or correct `image`") from None
+            raise UsageError(f"{project}: service {name}: {error}; build it, or correct `image`") from None
     return images
 
 
@@ -155,7 +155,7 @@ async def _build_once(
             for container in re.findall(r"(?m)^ ---> Running in ([0-9a-f]{12})$", failure.output)[-1:]:
                 await engine.call("remove the container of a build", partial(remove_container, name=container))
             hint = f"`docker compose build {name}` shows the whole output"
-            raise UsageError(f"{project.file}: the image of {name} cannot be built: {failure}; {hint}") from None
+            raise UsageError(f"{project}: the image of {name} cannot be built: {failure}; {hint}") from None
         built[tag] = await engine.call(f"look for the image {tag}", partial(_keep_image, tag=tag))
         os.environ[_BUILT_VARIABLE] = json.dumps(built)
     return built

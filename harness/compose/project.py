@@ -34,6 +34,9 @@ class Project:
                 raise UsageError(f"{file}: no such file; {hint}")
         return cls([file.absolute() for file in files], expand_hooks(read_model(files)))
 
+    def __str__(self) -> str:
+        return " with ".join(map(str, self.files))
+
     @property
     def file(self) -> Path:
         """The first file, to whose directory all paths are relative."""
@@ -66,7 +69,7 @@ class Project:
             if (unknown := re.search(r"no such service: (\S+)", str(error))) is None:
                 raise
             choices = short(", ".join(self.all_services), 300)
-            raise UsageError(f"{self.file} has no service {unknown[1]}; choose from {choices}") from None
+            raise UsageError(f"{self} has no service {unknown[1]}; choose from {choices}") from None
 
     def with_profiles(self, profiles: Collection[str]) -> Project:
         """Return the project with the services of these profiles too. Raises `UsageError`."""

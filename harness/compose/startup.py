@@ -7,6 +7,7 @@ container has filled it, and a node's health check may pass only once the adapte
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from splitbrain.harness.compose.program import Model
@@ -45,18 +46,20 @@ def _find_restart_policy(service: Model) -> str:
 
 
 def guess_jobs(services: Mapping[str, Model], nodes: Collection[str], clients: Collection[str] = ()) -> list[str]:
-    """Return the helpers that depend on a node or on such a job, and show no sign of being a server."""
+    """Return the helpers that depend on a node, even through others, and show no sign of being a server."""
 
-    def is_job(name: str) -> bool:
-        service, check = services[name], services[name].get("healthcheck")
+    def is_server(service: Model) -> bool:
+        check = service.get("healthcheck")
         has_check = check and not check.get("disable") and check.get("test") != ["NONE"]
-        is_server = has_check or service.get("ports") or service.get("expose") or _find_restart_policy(service)
-        needs = [other for other in service.get("depends_on", ()) if other in services]
-        return (
-            name not in (*nodes, *clients) and not is_server and any(other in nodes or is_job(other) for other in needs)
-        )
+        return bool(has_check or service.get("ports") or service.get("expose") or _find_restart_policy(service))
 
-    return list(filter(is_job, services))
+    helpers = [name for name in services if name not in (*nodes, *clients)]
+    return [name for name in helpers if _needs_node(name, services, nodes) and not is_server(services[name])]
+
+
+def _needs_node(name: str, services: Mapping[str, Model], nodes: Collection[str]) -> bool:
+    needs = services.get(name, {}).get("depends_on", ())
+    return name in nodes or any(_needs_node(other, services, nodes) for other in needs)
 
 
 class ServiceExited(EnvironmentFailure):
@@ -71,7 +74,7 @@ class Dependencies:
     """What each service waits for. The nodes also wait for the init containers of all nodes, if those need no node."""
 
     def __init__(self, services: Mapping[str, Model], nodes: Collection[str]) -> None:
-        self._nodes = nodes
+        self._needs_node = partial(_needs_node, services=services, nodes=nodes)
         self._needs: dict[str, Model] = {
             name: {other: need for other, need in service.get("depends_on", {}).items() if other in services}
             for name, service in services.items()
@@ -85,9 +88,6 @@ class Dependencies:
         """Let the node wait until the job has finished, unless that needs a node."""
         if not self._needs_node(job):
             self._needs[node][job] = {"condition": COMPLETED}
-
-    def _needs_node(self, name: str) -> bool:
-        return name in self._nodes or any(map(self._needs_node, self._needs[name]))
 
     def find_wait(self, name: str, states: Mapping[str, ServiceState]) -> str | None:
         """Describe what keeps a service from starting, given the states of those that have; None if nothing does.

@@ -80,6 +80,7 @@ class ComposeSystem(System):
         if cls.project is not None:
             _validate(cls, cls.project)
             cls.project = _select_services(cls, cls.project)
+            guard.warn_of_unmounted(cls.project, cls.copied)
             guard.require_isolable(cls.project, cls.nodes, list_jobs(cls))
         super().__init_subclass__()
 
@@ -129,7 +130,7 @@ def _select_services(cls: type[ComposeSystem], project: Project) -> Project:
     complete = named.with_profiles({profile for node in inactive for profile in node.get("profiles", ())})
     replicas = name_replicas(complete.services, cls.nodes)
     for name in [name for names in replicas.values() if len(names) > 1 for name in names if name in replicas]:
-        raise UsageError(f"{project.file}: the service {name} has the name of another one's replica; rename it")
+        raise UsageError(f"{project}: the service {name} has the name of another one's replica; rename it")
     return guard.leave_out_refused(complete, complete.services.keys() - named.services.keys())
 
 
@@ -140,16 +141,16 @@ def _apply_section(cls: type[ComposeSystem], project: Project) -> None:
     adapters = [vars(base) for base in cls.__mro__ if base not in ComposeSystem.__mro__]
     own = {name for names in adapters for name in names.keys() - names.get("_from_section", set())}
     if not isinstance(section, dict):
-        raise UsageError(f"{project.file}: {SECTION} must be a mapping with the keys nodes, port and client")
+        raise UsageError(f"{project}: {SECTION} must be a mapping with the keys nodes, port and client")
     for key, value in section.items():
         if key not in known:
             similar = difflib.get_close_matches(key, known, 1)
             hint = f"did you mean `{similar[0]}`?" if similar else f"choose from {', '.join(known)}"
-            raise UsageError(f"{project.file}: {SECTION}: unknown key `{short(key)}`; {hint}")
+            raise UsageError(f"{project}: {SECTION}: unknown key `{short(key)}`; {hint}")
         try:
             attributes = _convert(key, value, hints, project.file.parent)
         except (msgspec.ValidationError, UsageError) as error:
-            raise UsageError(f"{project.file}: {SECTION}: {key}: {error}") from None
+            raise UsageError(f"{project}: {SECTION}: {key}: {error}") from None
         for name, attribute in attributes.items():
             if {key, name}.isdisjoint(own):
                 setattr(cls, name, attribute)
@@ -174,19 +175,21 @@ def _convert(key: str, value: object, hints: Mapping[str, Any], directory: Path)
 
 def _validate(cls: type[ComposeSystem], project: Project) -> None:
     """Raise `UsageError` if an attribute is missing or wrong."""
-    where = f"{project.file}: {SECTION}"
+    where = f"{project}: {SECTION}"
     if SECTION not in project.model and not cls.nodes:
         typos = difflib.get_close_matches(SECTION, project.model, 1)
         hint = f"correct `{typos[0]}`" if typos else "`splitbrain init --compose FILE` prints one"
-        raise UsageError(f"{project.file} has no section {SECTION}; {hint}")
+        raise UsageError(f"{project} has no section {SECTION}; {hint}")
     if not cls.nodes or isinstance(cls.nodes, str) or len({*cls.nodes}) < len(cls.nodes):
         raise UsageError(f"{where}: `nodes` must list the services that get faults, each once")
     if name := next((name for name in cls.nodes if not re.match(WORD, name)), None):
         raise UsageError(f"{where}: nodes: {short(repr(name))} must be a service whose name begins with a letter")
     _validate_port(cls, project, where)
     for key, names in (("jobs", cls.jobs or ()), ("reachable", cls.reachable)):
-        if isinstance(names, str) or {*names} & {*cls.nodes, *(_list_client_services(cls) if key == "jobs" else ())}:
-            raise UsageError(f"{where}: `{key}` must list helpers" + ", and not that of the client" * (key == "jobs"))
+        if isinstance(names, str) or {*names} & {*cls.nodes}:
+            raise UsageError(f"{where}: `{key}` must list helpers, which are the services that are not in `nodes`")
+    for name in {*(cls.jobs or ())}.intersection(_list_client_services(cls)):
+        raise UsageError(f"{where}: jobs: {name} runs the clients, and so must keep running; remove it from `jobs`")
     if not all(posixpath.isabs(path) and path.strip("/") for path in cls.data):
         raise UsageError(f"{where}: `data` must list absolute paths in a node's container, such as /var/lib/kv")
     if not cls.workloads:

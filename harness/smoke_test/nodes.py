@@ -176,7 +176,8 @@ async def check_kill(fixture: Fixture) -> str:
     actual = without_version(await retry_until_served(fixture, lambda: fixture.call(node, "read", key)))
     if actual != value:
         loss = f"after {node} was killed and restarted, `read` returned {short_repr(actual)} instead of {value}"
-        raise StepFailed(f"{loss}; store data in `node.data`, and write it before replying")
+        home = "a volume" if isinstance(environment, Deployment) else "`node.data`"
+        raise StepFailed(f"{loss}; store data in {home}, and write it before replying")
     return f"{node} was killed and restarted with its data"
 
 

@@ -243,11 +243,17 @@ def test_the_profiles_of_the_nodes_are_active_except_for_refused_helpers(tmp_pat
     assert " spy " in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("copied", "is_named"), [("./seed", False), ("sed", True)])
+def test_a_copied_directory_that_nothing_mounts_is_named(tmp_path, capsys, copied, is_named):
+    load(tmp_path, {"kv1": {"image": "kv", "volumes": ["./seed:/data"]}}, copied=[copied])
+    assert (copied in capsys.readouterr().err) == is_named
+
+
 def test_a_job_depends_on_a_node_and_is_no_server(tmp_path):
     signs = {"ports": [1], "expose": [1], "restart": "always", "healthcheck": {"test": "true"}, "depends_on": []}
     helper = {"image": "kv", "depends_on": ["kv1"]}
     services = {key: helper | {key: value} for key, value in signs.items()}
-    services |= {"tools": helper, "form": helper | {"restart": "no"}, "seed": helper | {"depends_on": ["form"]}}
+    services |= {"tools": helper, "form": helper | {"restart": "no"}, "seed": helper | {"depends_on": ["ports"]}}
     assert list_jobs(load(tmp_path, services, client={"service": "tools", "command": "c"})) == ["form", "seed"]
 
 
