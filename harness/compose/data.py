@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import PurePosixPath
 
 from splitbrain.harness.compose import calls
-from splitbrain.harness.compose.mounts import Storage
+from splitbrain.harness.compose.mounts import Storage, locate_in_source
 from splitbrain.harness.compose.project import SECTION
 from splitbrain.harness.compose.section import format_list
 from splitbrain.harness.environments.base import Node
@@ -45,10 +45,7 @@ class NodeData:
         for path, mount in storage.origins.get(node, {}).items():
             is_volume = mount["type"] == "volume"
             if not is_volume or mount["source"] in storage.model["volumes"]:  # else no service has it any longer
-                inside = PurePosixPath(
-                    mount.get("volume", {}).get("subpath", ""), PurePosixPath(path).relative_to(mount["target"])
-                )
-                targets[f"{len(targets)}/{inside}"] = self._locate(node, path)
+                targets[f"{len(targets)}/{locate_in_source(mount, path)}"] = self._locate(node, path)
                 sources.append((mount["type"], f"{self._run}_{mount['source']}" if is_volume else mount["source"]))
         if sources:
             await self._copy(node, calls.Copy(sources, targets))
@@ -76,14 +73,15 @@ class NodeData:
         return f"{bare[0]} has no volume that only it uses: {hint}"
 
     async def find_sharing(self) -> str | None:
-        """Describe a sign that the nodes need to see each other's files in a mount of which each has a copy."""
+        """Describe a sign that the nodes need to see each other's files in a directory of which each has a copy."""
         for paths in self._storage.shared.values() if self._filled == self._agents.keys() else ():
             changes = dict(zip(paths, await gather_all(map(self._list_changes, paths, paths.values())), strict=True))
             writers = Counter(name for names in changes.values() for name in names if not name.endswith("/"))
             signs = [f"several nodes write {short(name)}" for name, count in writers.items() if count > 1]
-            signs += [f"{node} writes nothing" for node, names in changes.items() if not names and writers]
-            for sign in signs:
-                problem = f"each node got its own copy of {min(paths.values())}, but {sign} there, so they may share it"
+            whole = [node for node, path in paths.items() if self._storage.origins[node][path]["target"] == path]
+            signs += [f"{node} writes nothing" for node in whole if writers and not changes[node]]
+            if signs:
+                problem = f"each node got its own copy of {min(paths.values())}, but they may share it: {signs[0]}"
                 return f"{problem}; in `data`, list only the subdirectories that belong to one node"
         return None
 
@@ -93,10 +91,8 @@ class NodeData:
         for node in [node for node, files in stray.items() if files]:
             added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
             found[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in stray[node]})
-        for node in [node for node, directories in found.items() if {"/", VOLUME} & {*directories}]:
-            return (
-                f"{node} keeps data in {short(stray[node][0])}, which no power failure reaches; move it to a directory"
-            )
+        if loose := [node for node, directories in found.items() if {"/", VOLUME} & {*directories}]:
+            return f"{loose[0]} keeps data in {short(stray[loose[0]][0])}, where no volume can be; move it"
         if found:
             node, directories = min(found), [path for paths in found.values() for path in paths]
             problem = f"{node} keeps data in {short(', '.join(found[node]))}, which no power failure reaches"

@@ -22,6 +22,11 @@ _INPUT_SUFFIXES = (".sh", ".py", ".js", ".jar", ".conf", ".cfg", ".ini", ".prope
 """Nor is one with such a file, or an executable, that the service's command names."""
 
 
+def locate_in_source(mount: Model, path: str) -> Path:
+    """Return where a path of the container is, relative to the source of the mount that contains it."""
+    return Path(mount.get("volume", {}).get("subpath", ""), Path(path).relative_to(mount["target"]))
+
+
 @dataclass
 class Storage:
     """Changes `model` in place, and notes what has to be prepared before its containers are created.
@@ -49,8 +54,8 @@ class Storage:
     """The paths to copy. The one with the index N goes to `copy_root/N`."""
     origins: dict[str, dict[str, Model]] = field(default_factory=dict)
     """For each node and each of its own copies, the mount in which the path was, and from which to fill it."""
-    shared: dict[str, dict[str, str]] = field(default_factory=dict)
-    """For each mount that several nodes wrote to and now have copies of, its path in each of them."""
+    shared: dict[Path, dict[str, str]] = field(default_factory=dict)
+    """For each directory that several nodes wrote to and now have copies of, its path in each of them."""
     notices: list[str] = field(default_factory=list)
 
     def replace_mounts(self) -> None:
@@ -195,11 +200,11 @@ class Storage:
                 if not (self.separates and has_files) or mount.get("read_only"):
                     continue
                 self.model["services"][node]["volumes"].remove(mount)
-                self.shared.setdefault(mount["source"] + mount.get("volume", {}).get("subpath", ""), {})[node] = path
             own = {"type": "volume", "source": self._add_volume(), "target": path}
             self.model["services"][node]["volumes"].append(own | {"volume": {"nocopy": mount["type"] == "bind"}})
             if has_files:
                 self.origins.setdefault(node, {})[path] = mount
+                self.shared.setdefault(Path(mount["source"], locate_in_source(mount, path)), {})[node] = path
         self.shared = {source: users for source, users in self.shared.items() if len(users) > 1}
         if copies := ", ".join(sorted({path for users in self.shared.values() for path in users.values()})):
             self.notices.append(f"data: each node has its own copy of {copies}, so that faults can reach it")

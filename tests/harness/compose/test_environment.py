@@ -21,7 +21,6 @@ from support.compose import (
     build_example,
     find_shell_image,
     list_leftovers,
-    require_compose,
     require_program,
     run,
     run_for_results,
@@ -31,18 +30,10 @@ from support.leftovers import on_engine, pids_of
 from support.real_runs import assert_correct_under_faults
 from support.waiting import eventually
 
-pytestmark = [pytest.mark.docker, pytest.mark.leftovers]
+pytestmark = [pytest.mark.docker, pytest.mark.leftovers, pytest.mark.usefixtures("nothing_is_left")]
 
 FAULTS = ("--nemesis", "partition,clock,kill,disk:lose:all", "--interval", 2, "--time-limit", 8, "--seed", 1)
 EXAMPLE = ("--compose", "docker-compose.yml")
-
-
-@pytest.fixture(autouse=True)
-def nothing_is_left():
-    require_compose()
-    before = list_leftovers()
-    yield
-    assert {*list_leftovers()} <= {*before}
 
 
 @pytest.fixture

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from support.compose import find_shell_image, list_leftovers, require_compose, run, run_for_results, write_project
+from support.compose import find_shell_image, run, run_for_results, write_project
 from support.flawed_runs import list_objections
 from support.leftovers import on_engine
 
-pytestmark = [pytest.mark.docker, pytest.mark.leftovers]
+pytestmark = [pytest.mark.docker, pytest.mark.leftovers, pytest.mark.usefixtures("nothing_is_left")]
 
 PROJECTS = Path(__file__).with_name("projects")
 STORE = PROJECTS / "store.py"
@@ -24,14 +24,6 @@ POWER_FAILURES = ("--nemesis", "disk:lose:all", "--interval", 1, "--time-limit",
 """A register could be overwritten before anyone reads what was lost. A set shows every loss in its final read."""
 LOST = {"linearizable": "invalid"}
 LISTENS = {"test": ["CMD-SHELL", "ss -ltn | grep -q :700"]}
-
-
-@pytest.fixture(autouse=True)
-def nothing_is_left():
-    require_compose()
-    before = list_leftovers()
-    yield
-    assert {*list_leftovers()} <= {*before}
 
 
 def server(before=None, volumes=(), variables=None, **settings):
@@ -270,10 +262,13 @@ def test_power_fails_in_the_subdirectories_of_a_shared_mount(tmp_path, source, s
     assert not [*(tmp_path / "data").iterdir()]
 
 
-def test_nodes_that_share_a_file_are_not_blamed_for_their_copies(tmp_path):
-    write_pair(tmp_path, ["shared:/data"], "/data", {"data": ["/data"]})
-    assert judge(tmp_path, *POWER_FAILURES)["verdict"] == "unknown"
-    assert judge(tmp_path, *CALM)["verdict"] == "valid"
+@pytest.mark.parametrize(
+    ("data", "options", "verdict"),
+    [("/data", POWER_FAILURES, "unknown"), ("/data/db", POWER_FAILURES, "unknown"), ("/data", CALM, "valid")],
+)
+def test_nodes_that_share_a_file_are_not_blamed_for_their_copies(tmp_path, data, options, verdict):
+    write_pair(tmp_path, ["shared:/data"], data, {"data": [data]})
+    assert judge(tmp_path, *options)["verdict"] == verdict
 
 
 @pytest.mark.parametrize("section", [{"data": ["/data"]}, {}])
@@ -320,7 +315,7 @@ def run_project(directory, name, *options):
 
 
 def test_redis_cluster_is_formed_by_its_job(tmp_path):
-    results = run_project(tmp_path, "redis.yml", "--nemesis", "partition,kill", "--time-limit", 10)
+    results = run_project(tmp_path, "redis.yml", "--nemesis", "partition,kill", "--time-limit", 20, "--concurrency", 3)
     assert results["verdict"] == "valid", results["reason"]
 
 
@@ -328,7 +323,7 @@ def test_patroni_fails_over_when_its_leader_loses_etcd(tmp_path):
     (tmp_path / "steps.toml").write_text(
         'steps = ["wait 3s", "start partition on leader", "wait 30s", "stop partition"]'
     )
-    results = run_project(tmp_path, "patroni.yml", "--scenario", "steps.toml", "--time-limit", 1, "--concurrency", 12)
+    results = run_project(tmp_path, "patroni.yml", "--scenario", "steps.toml", "--time-limit", 1, "--concurrency", 6)
     assert (results["verdict"], results["failovers"]) == ("valid", 1), results["reason"]
     evidence = results["faults"][0]["evidence"]
     assert sorted([*evidence["helpers"]["etcd"], *evidence["helper_packets_dropped"]]) == ["pg1", "pg2", "pg3"]

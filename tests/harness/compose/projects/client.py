@@ -5,20 +5,24 @@ import os
 import sys
 from urllib.request import urlopen
 
+import psycopg2
+from redis.cluster import RedisCluster
+
 ADDRESS, PORT = os.environ["SPLITBRAIN_ADDRESS"], int(os.environ["SPLITBRAIN_PORT"])
 
 
 class Patroni:
-    """Uses only its own node. A read is an update too, so that only a leader with a synchronous replica serves it."""
+    """Uses the first node that is writable. A read is an update too, so that it needs the synchronous replica."""
 
     def __init__(self):
         self.connection = None
 
     def update(self, key, value, expression):
-        import psycopg2
-
         if self.connection is None or self.connection.closed:
-            self.connection = psycopg2.connect(host=ADDRESS, port=PORT, user="postgres", connect_timeout=1)
+            hosts = ",".join([ADDRESS, *(node.split("=")[1] for node in os.environ["SPLITBRAIN_NODES"].split(","))])
+            self.connection = psycopg2.connect(
+                host=hosts, port=PORT, user="postgres", target_session_attrs="read-write"
+            )
             self.connection.autocommit = True
         cursor = self.connection.cursor()
         cursor.execute("CREATE TABLE IF NOT EXISTS kv (k bigint PRIMARY KEY, v int)")
@@ -46,8 +50,6 @@ class Redis:
         self.cluster = None
 
     def connect(self):
-        from redis.cluster import RedisCluster
-
         # A retry could apply a write twice.
         self.cluster = self.cluster or RedisCluster(ADDRESS, PORT, socket_timeout=0.8, cluster_error_retry_attempts=1)
         return self.cluster
@@ -66,5 +68,5 @@ for request in map(json.loads, sys.stdin):
     try:
         reply = {"type": "ok", "value": getattr(client, request["f"])(*request["args"])}
     except Exception as error:  # noqa: BLE001 - each library has its own
-        reply = {"type": "fail" if getattr(error, "pgcode", "") == "25006" else "info", "error": str(error)}
+        reply = {"type": "info", "error": str(error).strip()}
     print(json.dumps({"id": request["id"], **reply}), flush=True)

@@ -4,6 +4,7 @@ x-splitbrain:
   port: 5432
   data: [/var/lib/postgresql/data]
   client: {service: tools, command: [/usr/bin/python3, /client.py, patroni]}
+  operation_timeout_s: 3
   startup_timeout_s: 120
   recovery_timeout_s: 120
 x-image: &image

@@ -3,6 +3,7 @@ x-splitbrain:
   nodes: [redis1, redis2, redis3]
   port: {redis1: 7001, redis2: 7002, redis3: 7003}
   client: {service: tools, command: [/usr/bin/python3, /client.py, redis]}
+  operation_timeout_s: 3
 x-image: &image
   build: {context: ., args: [BASE]}
 x-node: &node
