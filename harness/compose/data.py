@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.compose import calls
 from splitbrain.harness.compose.mounts import Storage, locate_in_source
@@ -87,7 +88,7 @@ class NodeData:
 
     async def advise(self, stray: Mapping[Node, Sequence[str]], containers: Mapping[Node, str]) -> str | None:
         """See `Deployment.advise_data`."""
-        storage, found = self._storage, dict[Node, list[str]]()
+        storage, found, (project, *listed) = self._storage, dict[Node, list[str]](), self._storage.copied
         for node in [node for node, files in stray.items() if files]:
             added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
             found[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in stray[node]})
@@ -96,6 +97,9 @@ class NodeData:
         if found:
             node, directories = min(found), [path for paths in found.values() for path in paths]
             problem = f"{node} keeps data in {short(', '.join(found[node]))}, which no power failure reaches"
+            if needed := {source for path in directories if (source := self._find_content(node, path))}:
+                copied = format_list(os.path.relpath(path, project) for path in sorted({*needed, *listed}))
+                problem += f"; if the nodes need the files that are there now, add copied: {copied}"
         elif bare := [node for node, paths in storage.data.items() if not paths]:
             directories = [path for paths in storage.data.values() for path in paths][:1]
             if not directories or storage.listed:
@@ -110,8 +114,15 @@ class NodeData:
         if (mount := self._storage.find_mount(node, str(file))) is None:
             return next((str(parent) for parent in reversed(file.parents) if str(parent) in added), str(file.parent))
         first, *rest = file.relative_to(mount["target"]).parts or ("",)
-        # A whole bind mount would begin empty, but the node may need what the team has put there.
-        return str(PurePosixPath(mount["target"], first if rest and mount["type"] == "bind" else ""))
+        original = self._storage.find_original(mount)
+        has_project = original is not None and self._storage.copied[0].is_relative_to(original)
+        return str(PurePosixPath(mount["target"], first if rest and has_project else ""))
+
+    def _find_content(self, node: Node, path: str) -> Path | None:
+        """Return the team's directory at this path, if it has files that the node would no longer get as `data`."""
+        mount = self._storage.find_mount(node, path)
+        original = self._storage.find_original(mount) if mount and mount["target"] == path else None
+        return original if original and original not in self._storage.copied and any(original.glob("*")) else None
 
     async def _list_changes(self, node: Node, path: str) -> list[str]:
         """Return what the node has created or changed there. The names of directories end with a slash."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -43,7 +43,7 @@ class Storage:
     roots: Mapping[str, str]
     copy_root: str
     declared: Mapping[str, Collection[str]]
-    copied: Collection[Path]
+    copied: Sequence[Path]
     labels: Mapping[str, str]
     listed: Collection[str] = ()
     edited: Collection[str] = ()
@@ -72,6 +72,13 @@ class Storage:
         """Return where a path's copy is, relative to `copy_root`; None if it has none."""
         parents = (pair for pair in enumerate(self.copies) if Path(path).is_relative_to(pair[1]))
         return next((str(Path(str(index), Path(path).relative_to(parent))) for index, parent in parents), None)
+
+    def find_original(self, mount: Model) -> Path | None:
+        """Return the team's path of which the mount shows a copy; None if it does not."""
+        if mount["type"] != "bind" or not Path(mount["source"]).is_relative_to(self.copy_root):
+            return None
+        index, *inside = Path(mount["source"]).relative_to(self.copy_root).parts
+        return Path(self.copies[int(index)], *inside)
 
     def fills(self, helper: str, node: str) -> bool:
         """Return whether the helper can write to the node's data before the node starts."""
@@ -129,7 +136,7 @@ class Storage:
     def _list_copied_data(self, node: str) -> set[str]:
         """Return the node's directories that would hold its data, if they were not in `copied`."""
         mounts = [mount for name, mount in self._list_mounts("bind") if name == node and not mount.get("read_only")]
-        named = [mount for mount in mounts if Path(mount["source"]) in [*self.copied][1:]]
+        named = [mount for mount in mounts if Path(mount["source"]) in self.copied[1:]]
         own = [mount for mount in named if self._list_writers("bind", mount["source"]) & self.roots.keys() == {node}]
         return {mount["target"] for mount in own if self._seems_data(mount["source"])}
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
 import sys
 from pathlib import Path
@@ -284,11 +285,12 @@ def test_power_fails_in_a_directory_that_the_team_has_filled(tmp_path, section):
 @pytest.mark.parametrize(
     ("volumes", "data", "before", "expected"),
     [
-        ([], "/var/lib/kv/{host}/wal", "echo up", ["/var/lib/kv"]),
-        (["shared:/data"], "/data/{host}", "echo up", ["/data"]),
-        (["./build:/data"], "/data/{host}", "ls /data/$$HOSTNAME/key", ["/data/a"]),
+        ([], "/var/lib/kv/{host}/wal", "echo up", {"data": ["/var/lib/kv"]}),
+        (["shared:/data"], "/data/{host}", "echo up", {"data": ["/data"]}),
+        (["./build:/data"], "/data/{host}", "ls /data/$$HOSTNAME/key", {"data": ["/data"], "copied": ["build"]}),
+        ([".:/app"], "/app/state/{host}", "ls /app/compose.yml", {"data": ["/app/state"]}),
     ],
-    ids=["container", "volume", "generated"],
+    ids=["container", "volume", "generated", "project"],
 )
 def test_try_prints_the_line_with_which_disk_faults_work(tmp_path, volumes, data, before, expected):
     for node in "ab":
@@ -301,8 +303,8 @@ def test_try_prints_the_line_with_which_disk_faults_work(tmp_path, volumes, data
     )
     steps = json.loads(run(tmp_path, "try", *COMPOSE, "--json").stdout)["steps"]
     (sentence,) = [step["sentence"] for step in steps if step["outcome"] == "change"]
-    line = YAML().load(sentence[sentence.index("data: [") :])
-    assert line == {"data": expected}
+    line = YAML().load("\n".join(re.findall(r"\w+: \[.*?\]", sentence)))
+    assert line == expected
     write_pair(tmp_path, volumes, data, line, before=before)
     assert list_objections(judge(tmp_path, *POWER_FAILURES)) == LOST
 

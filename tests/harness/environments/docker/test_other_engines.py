@@ -7,9 +7,11 @@ import time
 from unittest.mock import Mock
 
 import pytest
+from docker.errors import APIError
 
 from splitbrain.harness.compose.images import _keep_image
 from splitbrain.harness.environments.docker.base_image import identify_content
+from splitbrain.harness.environments.docker.containers import kill
 from splitbrain.harness.environments.docker.environment import remove_run
 from splitbrain.harness.errors import EnvironmentFailure
 
@@ -63,6 +65,13 @@ def test_containers_are_removed_after_those_that_use_them():
     users = {"agent": "node", "node": "hook", "hook": None}
     asyncio.run(remove_run(imitate_podman(users), "run"))
     assert users == {}
+
+
+def test_podman_has_its_own_words_for_a_container_that_has_exited():
+    client, state = Mock(), {"Pid": 0, "Status": "exited", "Paused": False, "ExitCode": 1, "FinishedAt": "2026-01-01"}
+    client.api.inspect_container.return_value = {"State": state}
+    client.api.kill.side_effect = APIError("can only kill running containers. 0a is in state exited")
+    assert kill(client, "0a") is False
 
 
 def test_a_container_that_cannot_be_removed_is_reported():
