@@ -107,18 +107,13 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         """Those that have exited while the cluster formed."""
         self._unheard_since_ns: dict[Node, int | None] = {}
         """Since when each healthy node has listened only on other ports; None once it has opened its own."""
-        self._notices: set[str] = set()
+        self._awaited_job: str | None = None
         pool = system.client_process_pool
         hosts = self._list_replicas([pool.command.service] if pool and pool.command.service else [])
         self._client_service = next(iter(hosts), None)
 
     def _list_replicas(self, services: Sequence[str]) -> list[str]:
         return [name for service in services for name in self._replicas.get(service, ())]
-
-    def _say_once(self, notice: str) -> None:
-        if notice not in self._notices:
-            self._notices.add(notice)
-            self.say(notice)
 
     # -- setup
 
@@ -360,9 +355,11 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         starting = [name for name, state in states.items() if state.is_healthy is False and state.exit_code is None]
         if wait := next((describe_unhealthy(name, states[name]) for name in starting if name not in self._jobs), wait):
             return wait
-        for job in self._jobs:
-            self._say_once(f"waiting for the job {job}")
-            return f"the job {job} has not finished"
+        if self._jobs:
+            if self._awaited_job != self._jobs[0]:
+                self._awaited_job = self._jobs[0]
+                self.say(f"waiting for the job {self._awaited_job}")
+            return f"the job {self._awaited_job} has not finished"
         healthy = [node for node in self.nodes if states[node].is_healthy]
         return next(filter(None, await gather_all(map(self._check_port, healthy))), None)
 
