@@ -219,7 +219,7 @@ def _select_nodes(test_options: Options, given: Collection[str]) -> tuple[str, .
     count = test_options.nodes if "nodes" in given or test_options.nodes != Options().nodes else None
     if fixed := find_fixed_nodes(SYSTEMS.find(test_options.system), count):
         if count not in (None, len(fixed)):
-            hint = "leave it out: it can only give one service more replicas, or as few as one"
+            hint = "leave it out; it only scales one service, to one replica or more"
             raise UsageError(f"--nodes {count}: the nodes are {', '.join(fixed)}; {hint}")
         return fixed
     return (

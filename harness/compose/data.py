@@ -88,15 +88,15 @@ class NodeData:
 
     async def advise(self, stray: Mapping[Node, Sequence[str]], containers: Mapping[Node, str]) -> str | None:
         """See `Deployment.advise_data`."""
-        storage, found, (project, *listed) = self._storage, dict[Node, list[str]](), self._storage.copied
+        storage, outside, (project, *listed) = self._storage, dict[Node, list[str]](), self._storage.copied
         for node in [node for node, files in stray.items() if files]:
             added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
-            found[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in stray[node]})
-        if loose := [node for node, directories in found.items() if {"/", VOLUME} & {*directories}]:
+            outside[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in stray[node]})
+        if loose := [node for node, directories in outside.items() if {"/", VOLUME} & {*directories}]:
             return f"{loose[0]} keeps data in {short(stray[loose[0]][0])}, where no volume can be; move it"
-        if found:
-            node, directories = min(found), [path for paths in found.values() for path in paths]
-            problem = f"{node} keeps data in {short(', '.join(found[node]))}, which no power failure reaches"
+        if outside:
+            node, directories = min(outside), [path for paths in outside.values() for path in paths]
+            problem = f"{node} keeps data in {short(', '.join(outside[node]))}, which no power failure reaches"
             if needed := {source for path in directories if (source := self._find_content(node, path))}:
                 copied = format_list(os.path.relpath(path, project) for path in sorted({*needed, *listed}))
                 problem += f"; if the nodes need the files that are there now, add copied: {copied}"

@@ -428,14 +428,16 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     def list_helpers(self) -> tuple[str, ...]:
         """A helper in the network of a node is a part of that, and one in that of a reachable helper is reachable."""
         spared = [*self.nodes, *self._list_replicas(self._system.reachable), self._client_service]
-        addresses = {self._addresses.get(name or "") for name in spared}
-        running = sorted(self._helpers.keys() - self._exited_helpers)
-        return tuple(name for name in running if name in self._addresses and self._addresses[name] not in addresses)
+        addresses = self._addresses
+        reachable = {address for name, address in addresses.items() if name in spared}
+        running = sorted(addresses.keys() & self._helpers.keys() - self._exited_helpers)
+        return tuple(name for name in running if addresses[name] not in reachable)
 
     async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
-        for name in sorted({*helpers} - self._addresses.keys()):
-            raise EnvironmentFailure(f"the project has no helper {short(name)}")
-        addresses = sorted({self._addresses[name] for name in helpers})
+        known = self._addresses
+        if unknown := {*helpers} - known.keys():
+            raise EnvironmentFailure(f"the project has no helper {short(min(unknown))}")
+        addresses = sorted({known[name] for name in helpers})
         filters = {
             node: FilterRequest(
                 "drop_helpers", {"sources": addresses * (node in deaf), "destinations": addresses * (node in mute)}

@@ -200,8 +200,8 @@ class Storage:
     def _separate(self, wanted: Mapping[str, Collection[str]]) -> None:
         """Give each node a volume of its own at these paths, if they are in a mount that is not such a volume."""
         paths = [(node, path) for node in wanted for path in sorted(wanted[node])]
-        found = [(node, path, mount) for node, path in paths if (mount := self.find_mount(node, path))]
-        for node, path, mount in [(node, path, mount) for node, path, mount in found if not self._is_own(node, mount)]:
+        inside = [(node, path, mount) for node, path in paths if (mount := self.find_mount(node, path))]
+        for node, path, mount in [(node, path, mount) for node, path, mount in inside if not self._is_own(node, mount)]:
             has_files = mount["type"] in ("bind", "volume")
             if mount["target"] == path:
                 if not (self.separates and has_files) or mount.get("read_only"):

@@ -82,11 +82,11 @@ class Partition(Injection, frozen=True):
         return deaf, {source for source, node in self.cut_links if node in side and source not in side}
 
     @property
-    def _nodes_without_helpers(self) -> list[Node]:
+    def _cut_off_from_helpers(self) -> list[Node]:
         return sorted(set.union(*self.find_cut_off()))
 
     def describe(self) -> str:
-        if not self.helpers or not self._nodes_without_helpers:
+        if not self.helpers or not self._cut_off_from_helpers:
             return describe(self.grudge)
         return f"{describe(self.grudge)}; {', '.join(self.helpers.names)} beside {', '.join(self.helpers.nodes)}"
 
@@ -110,7 +110,7 @@ class Partition(Injection, frozen=True):
         probes = nonzero_counts(
             (node, observed.increase(node, lambda observation: observation.probes)) for node in self.nodes
         )
-        of_helpers = observed.caught(self._nodes_without_helpers, PacketFilter.CUT_HELPERS)
+        of_helpers = observed.caught(self._cut_off_from_helpers, PacketFilter.CUT_HELPERS)
         if observed.now.heard & links or not (dropped or of_helpers) or {*dropped, *probes} != set(self.nodes):
             return None
         if self._describe_missing_helper_filters(observed):
@@ -123,7 +123,7 @@ class Partition(Injection, frozen=True):
         return evidence
 
     def _describe_missing_helper_filters(self, observed: Observations) -> str | None:
-        return describe_missing_filters(self._nodes_without_helpers, observed.now, PacketFilter.CUT_HELPERS)
+        return describe_missing_filters(self._cut_off_from_helpers, observed.now, PacketFilter.CUT_HELPERS)
 
     def lost(self, observed: Observations) -> str | None:
         leaks = ", ".join(f"{node} hears {source}" for source, node in sorted(observed.now.heard & self.cut_links))
