@@ -12,7 +12,8 @@ SETUP := $(VENV)/.setup
 TEST_SETUP := $(VENV)/.test-setup
 PYTEST := $(VENV)/bin/pytest --numprocesses $(JOBS) --dist worksteal
 # This compiles only what has changed.
-COMPILE_KERNELS := $(VENV)/bin/python scripts/compile_kernels.py
+# Bytecode is for those who set PYTHONDONTWRITEBYTECODE: without it, every agent and daemon would compile its sources.
+COMPILE_KERNELS := $(VENV)/bin/python scripts/compile_kernels.py && $(VENV)/bin/python -m compileall -q harness checkers raft_impl src
 LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-version 3.11 --generate-hashes --no-annotate \
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 

@@ -30,12 +30,13 @@ from importlib import import_module
 PRELOADED_MODULES = (
     "splitbrain.harness.cli",
     "splitbrain.harness.commands.run",
+    "splitbrain.harness.environments.local.environment",
     "splitbrain.harness.workloads.register",
     "splitbrain.checkers.api",
     "splitbrain.checkers.linearizability.register.versions",
     "splitbrain.checkers.linearizability.wing_gong",
 )
-"""Together these import everything that a simulated run needs. They start no threads, which would not survive a fork.
+"""Together these import everything that a simulated or local run needs. They start no threads, which a fork loses.
 """
 _PR_SET_PDEATHSIG = 1
 

@@ -22,12 +22,16 @@ def clean_up_dead_runs(terminal: Terminal) -> None:
 
 
 def enter_namespace(environment: str) -> None:
-    """If the environment needs a private namespace and this process is not in one, re-execute in one and exit."""
+    """If the environment needs a private namespace and this process is not in one, continue in a new process in one.
+
+    The original process then only waits for that one, and exits as it does.
+    """
     if environment == "local" and not namespaces.is_inside():
         command = [sys.executable, "-P", "-m", "splitbrain", *sys.argv[1:], "--env", environment]
         # Inside the namespace the user is root, whose home directory may differ.
         os.environ["SPLITBRAIN_STATE"] = str(state_directory())
-        code = namespaces.reexecute(command)
+        if (code := namespaces.enter(command)) is None:
+            return
         if code in _KILLED_EXIT_CODES:  # a forwarded signal arrived before the child had installed its handlers
             raise Abort
         if code == INTERRUPTED:

@@ -41,6 +41,10 @@ _SHARED_MEGABYTES = 64
 _MOUNT_TIMEOUT_S = 10.0
 _NAMESPACE_TIMEOUT_S = 30.0
 
+_PROBES = ("capabilities", "layer_obstacles")
+"""The requests that try what the machine can do. They take half of the setup, and a run may have many clusters."""
+_probe_replies: dict[str, object] = {}
+
 
 class LocalEnvironment(AgentEnvironment):
     """Real processes behind a real packet filter, without root and without containers."""
@@ -151,6 +155,13 @@ class LocalEnvironment(AgentEnvironment):
         """Show the node what is in the machine's /tmp now. The adapter may have put something there for it."""
         if (private_tmp := self._private_tmps.get(node)) is not None:
             await _change_mounts(node, private_tmp.show_machine_entries)
+
+    async def _call_agent(self, node: Node, verb: str, **arguments: object) -> object:
+        if verb not in _PROBES or self._directory is None:
+            return await super()._call_agent(node, verb, **arguments)
+        if (key := f"{self._directory / node} {verb} {arguments}") not in _probe_replies:
+            _probe_replies[key] = await super()._call_agent(node, verb, **arguments)
+        return _probe_replies[key]
 
     async def _start_processes(self, node: Node, commands: Commands) -> None:
         await self._show_machine_tmp(node)

@@ -1,10 +1,12 @@
-"""Re-execute a command inside private user, network and PID namespaces.
+"""Continue this process, or run a command, inside private user, network and PID namespaces.
 
 This module contains `reexecute` (outside), the small supervisor that is process 1 (inside), and the pipe between them.
 It imports nothing from this project at the top, because process 1 runs this file as a script.
 
     reexecute ── unshare ── supervisor (process 1) ── the command
         └───────── pipe ────────┘
+
+`enter` does the same with forks alone, which spares a second start of Python and a second import of everything.
 
 Each byte in the pipe is the number of a signal for the command, and end of file means that `reexecute` has died.
 Process 1 then exits and the kernel kills everything else in the namespace, so nothing is left behind. Signals go
@@ -31,6 +33,12 @@ _OTHER_NAMESPACES = ("--net", "--pid", "--fork", "--mount-proc")
 _UNSHARE = ("unshare", "--user", "--map-root-user", *_OTHER_NAMESPACES)
 _FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _PROBE_TIMEOUT_S = 5.0
+_REFUSED = 113
+"""The exit code of a fork that was not allowed to create the namespace. No command of splitbrain has it."""
+
+_CLONE_NEWNS, _CLONE_NEWPID, _CLONE_NEWNET = 0x20000, 0x20000000, 0x40000000
+_RECURSIVE_PRIVATE = 0x4000 | 0x40000  # MS_REC | MS_PRIVATE
+_NOSUID_NODEV_NOEXEC = 2 | 4 | 8
 
 _SIOCGIFFLAGS = 0x8913
 _SIOCSIFFLAGS = 0x8914
@@ -39,7 +47,7 @@ _INTERFACE_REQUEST = struct.Struct("16sh14x")  # struct ifreq of <net/if.h>, wit
 
 
 def is_inside() -> bool:
-    """Return whether this process is in a namespace created by `reexecute`.
+    """Return whether this process is in a namespace created by `enter` or `reexecute`.
 
     The variable holds the namespace's id, so that a variable that leaked elsewhere cannot make us filter a host's
     packets.
@@ -93,6 +101,56 @@ def reexecute(argv: Sequence[str]) -> int:
         os.close(write_end)
 
 
+def enter(argv: Sequence[str]) -> int | None:
+    """Fork this process into a new namespace. Return None there, and here the exit code as `reexecute` does.
+
+    `argv` must do the same from the beginning. It is run instead if there are other threads, which a fork would lose,
+    or if a security policy allows namespaces only to the program `unshare`.
+    """
+    sys.stdout.flush()
+    sys.stderr.flush()
+    if len(os.listdir("/proc/self/task")) > 1:
+        return reexecute(argv)
+    read_end, write_end = os.pipe()
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _FORWARDED_SIGNALS)  # until each process is ready for them
+    if child := os.fork():
+        os.close(read_end)
+        with open(write_end, "wb"), _forward_signals(write_end):
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+            code = _wait_for_exit(child)
+        return reexecute(argv) if code == _REFUSED else code
+    os.close(write_end)
+    try:
+        _become_init()
+    except OSError:
+        os._exit(_REFUSED)
+    if command := os.fork():
+        os._exit(_wait_as_init(read_end, command))
+    os.close(read_end)
+    os.environ |= {**_child_environment(), _NAMESPACE_VARIABLE: _network_namespace()}
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    return None
+
+
+def _become_init() -> None:
+    """Do what `unshare` does for `reexecute`, and return only in process 1. Raises OSError."""
+    from splitbrain.harness.agent import libc
+    from splitbrain.harness.environments.local.users import enter_user_namespace
+
+    os.setsid()
+    enter_user_namespace()
+    libc.call("unshare", _CLONE_NEWNS | _CLONE_NEWPID | _CLONE_NEWNET)
+    libc.call("mount", b"none", b"/", None, _RECURSIVE_PRIVATE, None)
+    if init := os.fork():
+        os._exit(_wait_for_exit(init))
+    libc.call("mount", b"proc", b"/proc", b"proc", _NOSUID_NODEV_NOEXEC, None)
+    _bring_up_loopback()
+
+
+def _wait_for_exit(child: int) -> int:
+    return _shell_exit_code(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+
+
 def _child_environment() -> Mapping[str, str]:
     """Return our variables, adapted so that an unprivileged user finds iptables and needs no access to its lock file.
 
@@ -134,18 +192,20 @@ def _network_namespace() -> str:
 
 
 def _supervise(signal_pipe: int, argv: Sequence[str]) -> int:
-    """Bring up `lo`, run `argv` with the signals from the pipe relayed to it, and return its exit code.
-
-    Process 1 also reaps every process that lost its parent.
-    """
+    """Bring up `lo`, run `argv`, and return its exit code."""
     _bring_up_loopback()
     with subprocess.Popen(argv, env={**os.environ, _NAMESPACE_VARIABLE: _network_namespace()}) as command:
-        threading.Thread(target=_relay_signals, args=(signal_pipe, command.pid), daemon=True).start()
-        while True:
-            pid, status = os.wait()
-            if pid == command.pid:
-                command.returncode = os.waitstatus_to_exitcode(status)
-                return _shell_exit_code(command.returncode)
+        command.returncode = _wait_as_init(signal_pipe, command.pid)
+        return command.returncode
+
+
+def _wait_as_init(signal_pipe: int, command: int) -> int:
+    """Relay the signals from the pipe to the command, and reap all orphans, until it exits. Return its exit code."""
+    threading.Thread(target=_relay_signals, args=(signal_pipe, command), daemon=True).start()
+    while True:
+        pid, status = os.wait()
+        if pid == command:
+            return _shell_exit_code(os.waitstatus_to_exitcode(status))
 
 
 def _relay_signals(signal_pipe: int, pid: int) -> None:

@@ -18,6 +18,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+_CLONE_NEWUSER = 0x10000000
 _TIMEOUT_S = 5.0
 _CHOWN_TIMEOUT_S = 120.0
 
@@ -49,6 +50,20 @@ def open_user_namespace() -> Iterator[UserNamespace]:
         yield UserNamespace(prefix, (descriptor,), "subordinate ids from /etc/subuid" if os.geteuid() else "all ids")
     finally:
         os.close(descriptor)
+
+
+def enter_user_namespace() -> None:
+    """Move this process, which must have only one thread, into such a namespace as its root. Raises OSError."""
+    from splitbrain.harness.agent import libc
+
+    with open_user_namespace() as namespace:
+        if namespace.descriptors:
+            libc.call("setns", namespace.descriptors[0], _CLONE_NEWUSER)
+            return
+    settings = {"setgroups": "deny", "uid_map": f"0 {os.geteuid()} 1", "gid_map": f"0 {os.getegid()} 1"}
+    libc.call("unshare", _CLONE_NEWUSER)
+    for name, text in settings.items():
+        Path("/proc/self", name).write_text(text, encoding="ascii")
 
 
 def _create_with_many_ids() -> int | None:

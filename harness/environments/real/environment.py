@@ -193,10 +193,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             self._links[node] = AgentLink(
                 node, partial(self._open_channel, node, self._agent_command(node)), self.attempts
             )
-        # The first reply is slow when many containers start at the same time.
-        requests = (link.call("capabilities", {}, _FIRST_REPLY_TIMEOUT_S) for link in self._links.values())
-        replies = await gather_all(requests)
-        for support in replies:
+        for support in await gather_all(self._call_agent(node, "capabilities") for node in self.nodes):
             assert isinstance(support, dict)
             self.capabilities -= frozenset(Capability(name) for name, possible in support.items() if not possible)
         await self._refresh_addresses()
@@ -360,6 +357,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         link = self._links.get(node)
         if link is None:
             raise EnvironmentFailure(f"{node}: {verb}: no agent is running there")
+        if verb == "capabilities":  # the first reply, which is slow when many containers start at the same time
+            return await link.call(verb, arguments, _FIRST_REPLY_TIMEOUT_S)
         return await link.call(verb, arguments)
 
     # -- processes

@@ -160,6 +160,31 @@ def test_it_works_without_root(readable_copy: Path) -> None:
     assert (ran.returncode, ran.stdout.split()) == (5, ["None", "0", "-N", "OURS"]), ran.stderr
 
 
+_FORKING = """
+import os, sys, threading
+from splitbrain.harness.environments.local import namespaces, users
+print("imported")
+{preparation}
+if (code := namespaces.enter(["sh", "-c", "echo executed; exit 6"])) is not None:
+    sys.exit(code)
+print(namespaces.is_inside(), os.getuid(), os.getppid(), os.system("iptables -w -N OURS"))
+sys.exit(5)
+"""
+
+
+@pytest.mark.parametrize(
+    ("preparation", "outcome"),
+    [
+        ("", (5, "imported True 0 1 0")),
+        ("threading.Thread(target=threading.Event().wait, daemon=True).start()", (6, "imported executed")),
+        ("users.enter_user_namespace = lambda: os.close(-1)", (6, "imported executed")),
+    ],
+)
+def test_a_process_enters_without_a_second_start_if_it_can(readable_copy: Path, preparation, outcome) -> None:
+    ran = as_nobody(readable_copy, _FORKING.format(preparation=preparation))
+    assert (ran.returncode, " ".join(ran.stdout.split())) == outcome, ran.stderr
+
+
 SWITCH_USER = "chown 65534 file && setpriv --reuid=65534 --regid=65534 --groups=1 id -u"
 
 
