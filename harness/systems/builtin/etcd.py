@@ -25,7 +25,16 @@ from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
-_FREQUENT_SNAPSHOTS = ("--snapshot-count=50", "--max-snapshots=2", "--max-wals=2")
+_FREQUENT_SNAPSHOTS = ("--snapshot-count=50", "--max-wals=2")
+_WITH_SHORT_LOG = """\
+for flag in --snapshot-catchup-entries=10 --experimental-snapshot-catchup-entries=10; do
+    "$0" "$flag" --version >/dev/null 2>&1 && exec "$0" "$@" "$flag"
+done
+exec "$0" "$@"
+"""
+"""By default, etcd keeps 5,000 entries behind a snapshot, so a follower rarely needs one. The flag came in 3.5.14 and
+was renamed in 3.6. Only the node's own program can tell, and `--help` does not list it reliably.
+"""
 _FAST_ELECTIONS = ("--heartbeat-interval=50", "--election-timeout=500")  # half the defaults
 
 _ADMIN_TIMEOUT_S = 1.0
@@ -92,14 +101,16 @@ class Etcd(InstalledSystem):
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
         clients, peers = f"http://{node.address}:{node.port}", _format_peer_url(node)
         cluster = ",".join(f"{peer.name}={_format_peer_url(peer)}" for peer in nodes)
+        has_frequent_snapshots = self.tuning.get("snapshots") == "frequent"
         return [
+            *(["sh", "-c", _WITH_SHORT_LOG] if has_frequent_snapshots else []),
             *("etcd", "--name", node.name, "--data-dir", node.data, "--initial-cluster", cluster),
             *("--listen-client-urls", clients, "--advertise-client-urls", clients),
             *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
             *(["--initial-cluster-state=existing"] if node.joins else []),
             "--strict-reconfig-check=false",  # or members can change only after 5 s without any fault
             *(["--unsafe-no-fsync"] if self.tuning.get("sync") == "no" else []),
-            *(_FREQUENT_SNAPSHOTS if self.tuning.get("snapshots") == "frequent" else ()),
+            *(_FREQUENT_SNAPSHOTS if has_frequent_snapshots else ()),
             *(_FAST_ELECTIONS if self.tuning.get("elections") == "fast" else ()),
         ]
 
