@@ -31,7 +31,7 @@ Choices = tuple[str, ...]
 class Swarm(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The name of a test's profile, and the values that the user asked for before it was applied.
 
-    Only the profiles of `harness.explore` change the last three.
+    Only the profiles of `harness.explore` change the last four.
     """
 
     profile: Word
@@ -40,6 +40,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
     rate: float | None = None
     concurrency: int | None = None
     operation_timeout_s: float | None = None
+    time_limit_s: float | None = None
 
 
 class Profile(Struct, frozen=True):

@@ -80,8 +80,8 @@ def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
 
 def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> Iterator[str]:
     """Validate what the test asks of exploration and of crash points. `custom` is as in `parse_nemesis`."""
-    if test.environment == "sim" and test.names_points:
-        yield "the simulator has no crash points; use --env local or docker"
+    if test.environment == "sim" and (request := test.disk_layer_request):
+        yield f"the simulator has no {request}; use --env local or docker"
     if not test.explore:
         return
     if test.is_scripted:

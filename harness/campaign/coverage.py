@@ -8,7 +8,10 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.checks.exercised import PointRow, list_warnings, rank_points, sum_point_rows
-from splitbrain.harness.explore.profiles import ELECTIONS
+from splitbrain.harness.definition import define
+from splitbrain.harness.explore.profiles import ELECTIONS, PROFILES
+from splitbrain.harness.options import Options
+from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.untrusted import MAX_INTEGER, Count
 
@@ -19,12 +22,14 @@ _MAX_POINTS = 2000
 class SystemCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """What the runs of one system exercised.
 
-    `failovers` is None if no run knew its leader, and `points` if none had the disk layer. `profiles` counts runs.
+    `failovers` is None if no run knew its leader, and `points` if none had the disk layer. `points_left` counts
+    those that were seen but not hit, and `profiles` counts runs.
     """
 
     failovers: Count | None = None
     profiles: Mapping[str, Count] = {}
     points: Sequence[PointRow] | None = None
+    points_left: Count | None = None
     warnings: Mapping[str, str] = {}
 
 
@@ -45,6 +50,7 @@ def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
         failovers=min(sum(failovers), MAX_INTEGER) if failovers else None,
         profiles=dict(sorted(profiles.items())),
         points=points,
+        points_left=None if points is None else sum(not row.hit for row in points),
         warnings=_sum_warnings(rows) | list_warnings(lacks_failover, ELECTIONS in profiles, points),
     )
 
@@ -59,6 +65,33 @@ def _sum_warnings(rows: Sequence[Row]) -> dict[str, str]:
         topic: f"{group[0].warnings[topic]} (in {group[0].run}; {len(group)} of {len(rows)} runs have such a warning)"
         for topic, group in by_topic.items()
     }
+
+
+def list_profiles(cell: Cell) -> set[str | None]:
+    """Return the profiles that the seeds of the cell take in turn."""
+    return {define(Options(**cell.to_options(True)), seed, given=["nodes"]).profile for seed in range(len(PROFILES))}
+
+
+class PointProgress:
+    """Follows which of the crash points that the runs of a campaign have seen are left to hit."""
+
+    def __init__(self, cells: Iterable[Cell]) -> None:
+        self._missing_runs = Counter({cell: len(list_profiles(cell)) for cell in cells})
+        self._is_hit: dict[tuple[str, str], bool] = {}
+
+    def add(self, row: Row) -> None:
+        self._missing_runs[row.cell] -= 1
+        for point, (_, hits) in (row.points or {}).items():
+            self._is_hit[row.cell.system, point] = bool(hits) or self._is_hit.get((row.cell.system, point), False)
+
+    @property
+    def left(self) -> int:
+        return sum(not is_hit for is_hit in self._is_hit.values())
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether none is left, although each profile has had a run in which to show its points."""
+        return bool(self._is_hit) and not self.left and not +self._missing_runs
 
 
 def sum_points(rows: Iterable[Row]) -> list[PointRow] | None:

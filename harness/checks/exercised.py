@@ -45,10 +45,15 @@ def list_warnings(lacks_failover: bool, has_explored: bool, points: Sequence[Poi
             else "use --nemesis explore, or a longer --interval"
         )
         warnings["leader"] = f"the leader never changed, so failover was not tested; {advice}"
-    if points is not None and not any(is_rename_or_deletion(row.point) for row in points):
+    if points is not None and not any(_may_compact(row.point) for row in points):
         advice = "make them frequent with --tuning or the adapter's `stress_settings`, or raise --time-limit"
-        warnings["files"] = f"no file was renamed or deleted, so snapshots and compaction may be untested; {advice}"
+        problem = "no file was renamed, deleted or truncated, so snapshots and compaction may be untested"
+        warnings["files"] = f"{problem}; {advice}"
     return warnings
+
+
+def _may_compact(point: str) -> bool:
+    return is_rename_or_deletion(point) or point.startswith("after truncate ")
 
 
 def is_rename_or_deletion(point: str) -> bool:

@@ -26,7 +26,7 @@ from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
-from splitbrain.harness.checks.points import list_point_rows, name_point
+from splitbrain.harness.checks.points import list_point_rows, name_point, name_unsynced_files
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests, list_layers
 from splitbrain.harness.cluster.exits import Exit
@@ -120,6 +120,7 @@ def judge(
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
     checks = _run_checks(test, observations, events, exits, requests, on_violation)
     checks = name_point(_amend_checks(checks, test, observations, events, exits), faults, observations.rounds)
+    checks = name_unsynced_files(checks, faults) if test.tests_first_start else checks
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
@@ -239,6 +240,8 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
     elif observations.ended_early_ns is not None:
         seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
         rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
+    elif observations.missing_update and checks["stats"].verdict is Verdict.VALID:
+        rows["stats"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.missing_update}; see the nodes' logs")
     elif test.scenario and rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
         cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
         rows["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {cause}")

@@ -64,6 +64,7 @@ class RunObservations(msgspec.Struct):
     - `stray_data`: where a node keeps data that the power failures did not reach.
     - `custom_checks`: the row of each of the adapter's checks.
     - `rounds`: the rounds of a scenario so far.
+    - `missing_update`: why an episode could not begin, although the cluster was healed.
     - `is_first_start`: whether the faults hit the first start. An earlier cluster has then served clients without them.
     - `points`: how often the nodes came to each crash point; None without the disk layer.
     - `ended_early_ns`: when `--fail-fast` saw a violation.
@@ -103,6 +104,7 @@ class RunObservations(msgspec.Struct):
     stray_data: str | None = None
     custom_checks: Mapping[str, Check] = {}
     rounds: Sequence[Round] = ()
+    missing_update: str | None = None
     is_first_start: bool = False
     points: Mapping[str, int] | None = None
     ended_early_ns: int | None = None

@@ -1,10 +1,11 @@
-"""What the crash points of a run add to its results: their coverage, and the point that led to a failure."""
+"""What the crash points of a run add to its results: their coverage, and what led to a failure."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct, convert
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
@@ -55,3 +56,30 @@ def name_point(checks: Mapping[str, Check], faults: Sequence[FaultRow], rounds: 
         return replace(check, violation=locate(check.violation), others=others)
 
     return {name: amend(name, check) if check.verdict is Verdict.INVALID else check for name, check in checks.items()}
+
+
+class _Loss(Struct, frozen=True):
+    """The parts of the disk layer's report on a power failure that name files."""
+
+    files: Mapping[str, int] = {}
+    never_synced: Sequence[str] = ()
+    names: Sequence[str] = ()
+
+
+def name_unsynced_files(checks: Mapping[str, Check], faults: Sequence[FaultRow]) -> dict[str, Check]:
+    """Return the checks, of which those that failed name what the first power failure has lost."""
+    records = next((lost for row in faults if (lost := (row.evidence or {}).get("lost"))), {})
+    losses = convert(records, dict[str, _Loss]).values()
+    never_synced = {path for loss in losses for path in loss.never_synced}
+    groups = {
+        "files that were never synced": never_synced,
+        "unsynced writes to": {path for loss in losses for path in loss.files} - never_synced,
+        "unsynced changes of directories": {name for loss in losses for name in loss.names},
+    }
+    parts = [f"{label}: {short(', '.join(sorted(names)), 300)}" for label, names in groups.items() if names]
+    return {
+        name: replace(check, reason=f"{check.reason.rstrip('.')}. The power failure lost {'; '.join(parts)}.")
+        if parts and check.verdict is Verdict.INVALID
+        else check
+        for name, check in checks.items()
+    }

@@ -43,6 +43,10 @@ class Members:
         self._cluster, self._environment, self._system = cluster, cluster.environment, cluster.system
         self.on_replaced: Callable[[Node], Awaitable[None]] | None = None
         """Called once a node's member and its data are gone."""
+        self.may_linger = False
+        """Whether faults choose at random to leave removed members running; see `Test.revision`."""
+        self.linger_s = 0.0
+        """How long the members that the current change removes keep running with their data."""
         self._steps: Sequence[Collection[Node]] = ()
         self._vacant: set[Node] = set()
         self._attempts = 0
@@ -127,12 +131,25 @@ class Members:
             connections, change = environment.admin_connections, self._system.change_members
             if not await connections.call_adapter(change, connections, first, members, _CHANGE_TIMEOUT_S):
                 return False
-            for node in sorted(set(environment.nodes).difference(nodes, self._vacant)):
+            removed = sorted(set(environment.nodes).difference(nodes, self._vacant))
+            await self._linger(removed)
+            for node in removed:
                 await self.end(node)
+                await self._cluster.ledger.withdraw(node, _REMOVED)
         except EnvironmentFailure as failure:
             self.failure = failure
             return False
         return True
+
+    async def _linger(self, removed: Collection[Node]) -> None:
+        """Leave the removed members running for a while. They may exit or refuse clients, but not mislead them."""
+        if removed and self.linger_s:
+            for node in removed:
+                await self._excuse_removal(node)
+            await self._environment.sleep(self.linger_s)
+
+    async def _excuse_removal(self, node: Node) -> None:
+        await self._cluster.ledger.excuse(node, (EXITS, LOGS), "its member is being removed", until=_REMOVED)
 
 
 class SingleMembers(Members):
@@ -192,10 +209,10 @@ class SingleMembers(Members):
         return True
 
     async def _remove(self, node: Node) -> None:
-        environment = self._environment
-        await self._cluster.ledger.excuse(node, (EXITS, LOGS), "its member is being removed", until=_REMOVED)
+        await self._excuse_removal(node)
         while not await self._call(REMOVE, node) or await self._is_listed(node):
-            await environment.sleep(_CALL_DELAY_S)
+            await self._environment.sleep(_CALL_DELAY_S)
+        await self._linger({node} - self._vacant)
         await super().end(node)
         await self._cluster.ledger.withdraw(node, _REMOVED)
         self._removed.add(node)

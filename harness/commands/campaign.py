@@ -57,6 +57,9 @@ class PlanOptions:
     jobs: Annotated[int | None, Flag(help="Number of simultaneous runs.")] = None
     wall: Annotated[float | None, Flag(help="Start no more runs after this many seconds.")] = None
     runs: Annotated[int | None, Flag(help="Start at most this many runs.")] = None
+    until_all_hit: Annotated[
+        bool, Flag("--until-all-hit", help="Start no more runs once every crash point that was seen has been hit.")
+    ] = False
     run_wall: Annotated[float | None, Flag(help="Timeout per run in seconds, including setup and checks.")] = None
     memory: Annotated[int | None, Flag(help="Address space limit per run, in megabytes.")] = None
     keep: Annotated[
@@ -93,7 +96,7 @@ class PlanOptions:
             time_limit_s=self.time_limit,
             **{key: value for name, key in PLAN_KEYS.items() if not is_omitted(name, value := getattr(self, name))},
             jobs=self.jobs,
-            budget=_drop_unset(wall_s=self.wall, runs=self.runs),
+            budget=_drop_unset(wall_s=self.wall, runs=self.runs, until_all_hit=self.until_all_hit or None),
             limits=_drop_unset(wall_s=self.run_wall, memory_mb=self.memory),
             keep=_drop_unset(valid=self.keep, disk_mb=self.disk),
             shrink=_drop_unset(budget_s=self.shrink_budget, wall_s=self.shrink_wall),

@@ -342,7 +342,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 self.say(f"restarting {node}, which {await self._describe_exit(node)}")
                 await self.start(node)
                 self._restarts[node] = count + 1, self.now_ns() + (_FIRST_RESTART_NS << count)
-                if is_startup and self.first_start_watch is None:  # many nodes exit until their peers are up
+                is_crashed = self.first_start_watch and self.first_start_watch.nodes
+                if is_startup and not is_crashed:  # many nodes exit until their peers are up
                     self._exits.pop(node, None)
         return is_restarting
 

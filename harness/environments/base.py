@@ -225,7 +225,7 @@ class Machines(Runtime):
     is_formed: bool = False
     """Whether the nodes are a cluster already, which must not be formed again."""
     first_start_watch: PointWatch | None = None
-    """Set this before `setup` to have a node held during its first start, once its setup commands have ended."""
+    """Set this before `setup` to test the first start: only a node's setup is made durable, and a node may be held."""
 
     @classmethod
     @abstractmethod
@@ -266,7 +266,7 @@ class Machines(Runtime):
     """None if the nodes' files cannot be seen."""
 
     async def sync_baseline(self) -> None:
-        """Make the layers ignore the nodes' start: all that was written is durable, and no clock has been read."""
+        """Have the layers forget the start: no clock was read and, without `first_start_watch`, all is durable."""
 
     async def find_layer_failure(self, needs_disk: bool = False) -> str | None:
         """Return how the disk or clock layer has failed, so that the run says nothing about the system; else None.

@@ -47,6 +47,10 @@ class DiskSetting(msgspec.Struct, frozen=True):
     """A power failure may lose whatever POSIX allows, and not only what ext4 may lose. Only for the disk layer."""
     midway: bool | msgspec.UnsetType = msgspec.UNSET
     """A torn append ends in its middle. At a crash point, other crashes already keep all of it or none."""
+    write_error: bool | msgspec.UnsetType = msgspec.UNSET
+    """Each write fails and writes nothing. Only for the disk layer."""
+    times: int | msgspec.UnsetType = msgspec.UNSET
+    """After this many errors, the disk works again. Only for the disk layer."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.sync_delay_ms < float("inf"):
@@ -55,4 +59,4 @@ class DiskSetting(msgspec.Struct, frozen=True):
     @property
     def causes_errors(self) -> bool:
         """Whether the node gets errors or wrong data from the disk, so that a correct one may stop."""
-        return self.sync_error or self.full or self.corrupt
+        return self.sync_error or self.write_error is True or self.full or self.corrupt

@@ -10,9 +10,10 @@ from random import Random
 
 from msgspec import Struct
 
+from splitbrain.harness.environments.points import format_exact_pattern
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
-from splitbrain.harness.explore.sweep import KILL, Aim
+from splitbrain.harness.explore.sweep import ERRORS, KILL, Aim
 from splitbrain.harness.nemesis.scenario import (
     Scenario,
     Wait,
@@ -26,15 +27,20 @@ _ELECTIONS_IN_A_ROW = 3
 _STALE_LEADER_SHARE = 0.75
 """How often the stale node is the former leader. It has missed an election too, and may have uncommitted entries."""
 
-_SERVICE_WAIT_S = 8.0
+SERVICE_WAIT_S = 8.0
 """How long to wait for a point during normal service."""
+_SURVEY_S = 6.0
+_FIRST_POINT_WAIT_S = 3.0
+
+_POSIX = ":model=posix"
 
 
 class Episodes(Struct, frozen=True):
     """Each method returns the steps of an episode.
 
     `patience_s` bounds a wait for the cluster. `power_failures` has the items that lose power, by kind, and
-    `data_losses` those of `wipe` and `damage`.
+    `data_losses` those of `wipe` and `damage`. `restart_s` is how long a node takes to restart, once that is known.
+    `guess_s` is how long to wait during service for a point that may not exist.
     """
 
     situation: Situation
@@ -42,6 +48,8 @@ class Episodes(Struct, frozen=True):
     patience_s: float
     power_failures: Mapping[str, str]
     data_losses: Sequence[str] = ()
+    restart_s: float | None = None
+    guess_s: float = SERVICE_WAIT_S
 
     def draw(self, profile: str, aim: Aim | None) -> Scenario:
         """Return an episode of the profile. Those for crash points need an aim."""
@@ -51,11 +59,17 @@ class Episodes(Struct, frozen=True):
         aimed = {
             profiles.SERVICE: self._serve,
             profiles.RECOVERY: self._recover,
+            profiles.ERRORS: self._fail_call,
             profiles.REJOIN: self._rejoin,
             profiles.MAJORITY: self._change_majority,
             profiles.FIRST_START: self._start_first_time,
         }
         return tuple(aimed[profile](aim))
+
+    def lose_first_files(self, aim: Aim) -> Scenario:
+        """Cut the power before the kernel has written back what the nodes did not sync in their first start."""
+        first = str(WaitForUpdate(self.patience_s, is_first=True))
+        return (first, f"start {self.power_failures[aim.crash]} on all", self._wait(0.2), "stop disk")
 
     def _elect(self) -> list[str]:
         """Depose several leaders. Without a known leader, try each node, for widely varying times."""
@@ -85,13 +99,18 @@ class Episodes(Struct, frozen=True):
         hold, crash = (random.choice(situation.select(*names)) for names in (HOLDING_FAULTS, CRASHING_FAULTS))
         first, second = random.sample([hold, crash], 2)
         steps = [f"start {hold} on {held}", f"start {crash} on {crashed}", f"stop {first}", f"stop {second}"]
-        return [self._wait(0.5), *(text for step in steps for text in (step, self._wait(0.05, 0.3, 1.2)))]
+        waits = [self._wait(0.5), *(self._wait(0.05, 0.3, 1.2) for _ in steps)]
+        if (restart_s := self.restart_s) is not None and (first == crash or crash == "restart"):
+            # Requests that hang at the held node may be retried only once the other is back, and after some timeout.
+            held_s = restart_s * random.choice((0.5, 1, 1, 2)) + random.choice((0, 1, 3, 3, 6))
+            waits[steps.index(f"stop {hold}")] = str(Wait(round(min(held_s, self.patience_s), 2)))
+        return [*(text for pair in zip(waits, steps, strict=False) for text in pair), waits[-1]]
 
     def _forget(self) -> list[str]:
         """Let a node lose updates that only a bare majority has, and offer it a majority of nodes that lack them."""
         first, *others = self._list_roles()
         forgetful, *others = self.random.sample(others, len(others))
-        stale, informed = others[: len(others) - len(others) // 2], [first, *others[len(others) - len(others) // 2 :]]
+        stale, informed = _split_minority(first, others)
         loss = self.random.choice(self.data_losses)
         hold = self.situation.select(*HOLDING_FAULTS)[0]  # a paused node would find the updates in its sockets
         return [
@@ -105,15 +124,33 @@ class Episodes(Struct, frozen=True):
     def _serve(self, aim: Aim) -> list[str]:
         """Reach snapshots, compaction and the rotation of logs."""
         if self.situation.has_leader and self.situation.can_fail_over and self.random.random() < 1 / 4:
-            reach = str(WaitForPoint(_SERVICE_WAIT_S, ("followers",), aim.pattern))
-            return [self._wait(0.3, 1), reach, *self._crash_and_fail_over(aim, ["leader"])]
-        reach = str(WaitForPoint(_SERVICE_WAIT_S, ("any",), aim.pattern))
-        return [self._wait(0.3, 1), reach, *self._crash(aim, self.random.choice(("source", "all", "all")))]
+            return [*self._reach_in_service(aim, "followers"), *self._crash_and_fail_over(aim, ["leader"])]
+        return [*self._reach_in_service(aim, "any"), *self._crash(aim, self.random.choice(("source", "all", "all")))]
+
+    def _fail_call(self, aim: Aim) -> list[str]:
+        """Give a node an I/O error, let it go on, and restart it. If it can, a majority then depends on its data."""
+        item = ERRORS[aim.crash].item + (_POSIX if self._is_posix and "lose" in ERRORS[aim.crash].item else "")
+        error = [f"start {item} on source", self._wait(0.3, 0.3, 1)]
+        holds = self.situation.select(*HOLDING_FAULTS)
+        # With an even number of nodes, any two majorities have more than one in common.
+        if not (self.situation.can_fail_over and holds and len(self.situation.nodes) % 2):
+            return [*self._reach_in_service(aim, "any"), *error, "stop disk"]
+        first, second, *others = self._list_roles()
+        victim, partner = self.random.sample([first, second], 2)
+        stale, informed = _split_minority(partner, others)
+        update = str(WaitForUpdate(self.patience_s))
+        return [
+            *(f"start {holds[0]} on {', '.join(stale)}", update, *self._reach_in_service(aim, victim), *error),
+            *(f"start kill on {', '.join(informed)}", "stop disk", f"stop {holds[0]}", update, "stop kill"),
+        ]
 
     def _recover(self, aim: Aim) -> list[str]:
         """Crash again while the cluster recovers from a crash."""
-        first = [self._wait(0.3, 1), "start kill on all", "stop kill"]
-        if aim.crash != KILL:  # only a power failure leaves something to repair
+        first = [self._wait(0.1, 0.5), "start kill on all", "stop kill"]
+        if aim.first is not None:  # a crash at a random moment hardly ever leaves an operation half done
+            reach = WaitForPoint(_FIRST_POINT_WAIT_S, ("any",), format_exact_pattern(aim.first))
+            first = [self._wait(0.1, 0.5), str(reach), *self._crash(aim, "all")]
+        elif aim.crash != KILL:  # only a power failure leaves something to repair
             first = self._lose_power()
         return [*first, self._reach_while_starting(aim, "any"), *self._crash(aim, "all")]
 
@@ -159,6 +196,17 @@ class Episodes(Struct, frozen=True):
         crash = self._crash(aim, "source", kill="restart")
         return [f"start kill on {', '.join(absent)}", *crash, *more, str(WaitForUpdate(self.patience_s)), "stop kill"]
 
+    @property
+    def _is_posix(self) -> bool:
+        return any(item.endswith(_POSIX) for item in self.power_failures.values())
+
+    def _reach_in_service(self, aim: Aim, role: str) -> list[str]:
+        lead, reach = (
+            self._wait(0.1, 0.5),
+            WaitForPoint(self.guess_s if aim.is_guess else SERVICE_WAIT_S, (role,), aim.pattern),
+        )
+        return [str(Wait(_SURVEY_S)) if aim.is_survey else lead, str(reach)]
+
     def _reach_while_starting(self, aim: Aim, role: str) -> str:
         return str(WaitForPoint(self.patience_s, (role,), aim.pattern, while_starting=True))
 
@@ -169,3 +217,9 @@ class Episodes(Struct, frozen=True):
         """Return a role for each node, beginning with the leader if there is one."""
         nodes = self.situation.nodes
         return list_single_roles(len(nodes)) if self.situation.has_leader else self.random.sample(nodes, len(nodes))
+
+
+def _split_minority(informed: str, others: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the nodes that are to miss updates, and those that form a bare majority together with one more node."""
+    count = len(others) - len(others) // 2
+    return [*others[:count]], [informed, *others[count:]]

@@ -11,6 +11,7 @@ from msgspec import UNSET
 from splitbrain.harness import options, swarm
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore import profiles
+from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.option import Exploration, NemesisSpec
 from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.swarm import Swarm
@@ -29,7 +30,9 @@ from splitbrain.harness.test import (
 def apply_profile(test: Test) -> Test:
     """Return the test with the profile of its seed, if it has one. Raises `UsageError` if none is possible."""
     if test.explore:
-        return _explore(test, test.explore)
+        return _explore(msgspec.structs.replace(test, revision=2), test.explore)
+    if any(spec.name == MembershipFault.name for spec in test.nemesis) and not _is_simulated_raft(test):
+        return msgspec.structs.replace(test, revision=2)
     is_all = test.schedule is None and not all(spec.named for spec in test.nemesis)
     return _apply_swarm(test, swarm.select_profile(test.seed)) if is_all and _is_simulated_raft(test) else test
 
@@ -58,10 +61,12 @@ def _explore(test: Test, exploration: Exploration) -> Test:
         raise UsageError(f"--nemesis explore: no profile is left to run{reasons and f': {reasons}'}")
     turn, index = divmod(test.seed - 1, len(possible))
     asked = Swarm(possible[index], test.nemesis, test.tuning)
+    if asked.profile in profiles.SHORT_PROFILES and asked.profile not in exploration.profiles:
+        test, asked = _shorten(test, asked)
     if asked.profile == profiles.LOAD:  # stress settings may shorten timeouts, which a busy machine would exceed
         return _apply_load(replace(test, nemesis=()), asked, exploration.given)
     specs = tuple(spec for spec in test.nemesis if spec.name in situation.faults)
-    drawn = replace(test, nemesis=specs, tuning=_draw_stress(test))
+    drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, asked.profile))
     if asked.profile == profiles.MIX:
         is_swarm = _is_simulated_raft(test)
         return replace(_apply_swarm(drawn, swarm.select_profile(turn)) if is_swarm else drawn, swarm=asked)
@@ -69,7 +74,24 @@ def _explore(test: Test, exploration: Exploration) -> Test:
     names = situation.select(*(name for name in profiles.list_episode_faults(asked.profile) if name not in custom))
     intervals = {spec.name: spec.interval_s for spec in specs}
     drawn = replace(drawn, nemesis=tuple(NemesisSpec(name, {}, intervals[name], named=False) for name in names))
-    return _allow_retries(drawn, asked) if asked.profile == profiles.NESTED else replace(drawn, swarm=asked)
+    if asked.profile == profiles.NESTED:
+        return _allow_retries(*_add_clients(drawn, asked, exploration.given))
+    return replace(drawn, swarm=asked)
+
+
+def _shorten(test: Test, asked: Swarm) -> tuple[Test, Swarm]:
+    replace, limit_s = msgspec.structs.replace, max(test.time_limit_s / 2, profiles.MIN_SHORT_TIME_LIMIT_S)
+    if test.environment == "sim" or limit_s >= test.time_limit_s:
+        return test, asked
+    return replace(test, time_limit_s=limit_s), replace(asked, time_limit_s=test.time_limit_s)
+
+
+def _add_clients(test: Test, asked: Swarm, given: Sequence[str]) -> tuple[Test, Swarm]:
+    """Draw more clients, each of which is as busy as before, except in the options that the user has `given`."""
+    replace, drawn = msgspec.structs.replace, Random(f"{test.seed}/clients").choice(profiles.NESTED_CLIENTS)
+    clients = test.concurrency if "concurrency" in given else max(test.concurrency, drawn)
+    rate = test.rate if "rate" in given else float(round(test.rate * clients / test.concurrency))
+    return replace(test, concurrency=clients, rate=rate), replace(asked, rate=test.rate, concurrency=test.concurrency)
 
 
 def _apply_load(test: Test, asked: Swarm, given: Sequence[str]) -> Test:
@@ -99,10 +121,11 @@ def _allow_retries(test: Test, asked: Swarm) -> Test:
     )
 
 
-def _draw_stress(test: Test) -> str | None:
-    """Return the test's tuning, in most seeds together with the adapter's settings that make rare events frequent."""
+def _draw_stress(test: Test, profile: str) -> str | None:
+    """Return the test's tuning, in most runs together with the adapter's settings that make rare events frequent."""
     system, random = SYSTEMS.find(test.system), Random(f"{test.seed}/stress")
-    if test.tuning == options.RANDOM_TUNING or random.random() >= profiles.STRESS_SHARE:
+    is_stressed = random.random() < profiles.STRESS_SHARE or profile in profiles.POINT_PROFILES
+    if test.tuning == options.RANDOM_TUNING or not is_stressed:
         return test.tuning
     if (settings := merge_settings(test, system.draw_tuning(random, test.concurrency))) == test.settings():
         return test.tuning

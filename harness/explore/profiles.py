@@ -12,23 +12,28 @@ from splitbrain.harness.nemesis.option import Exploration
 
 LOAD, ELECTIONS, POWER, NESTED, MIX = "load", "elections", "power", "nested", "mix"
 POINTS: Final = "points"
-SERVICE, RECOVERY, REJOIN, MAJORITY, FIRST_START = POINT_PROFILES = tuple(
-    f"{POINTS}-{activity}" for activity in ("service", "recovery", "rejoin", "majority", "first-start")
+SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY = POINT_PROFILES = tuple(
+    f"{POINTS}-{activity}" for activity in ("service", "recovery", "first-start", "errors", "rejoin", "majority")
 )
 
 PROFILES: Final = {
-    LOAD: "no faults and a heavy load",
-    ELECTIONS: "leaders are cut off or stopped until another node leads",
-    POWER: "all nodes lose power, again and again",
-    NESTED: "one node is held while another crashes",
-    MIX: "random faults of all kinds",
     SERVICE: "crashes at file operations during normal service",
+    POWER: "all nodes lose power, again and again",
     RECOVERY: "crashes at file operations during recovery",
+    FIRST_START: "crashes during and just after the first start",
+    ERRORS: "I/O errors at file operations during normal service",
+    ELECTIONS: "leaders are cut off or stopped until another node leads",
     REJOIN: "crashes at file operations of a node that rejoins",
     MAJORITY: "crashes at file operations during a change of majority",
-    FIRST_START: "crashes at file operations during the first start",
+    NESTED: "one node is held while another crashes",
+    LOAD: "no faults and a heavy load",
+    MIX: "random faults of all kinds",
 }
-"""Consecutive seeds take these in turn, without those that are not possible."""
+"""Consecutive seeds take these in turn, without those that are not possible. Those that find most come first."""
+
+SHORT_PROFILES: Final = (LOAD, MIX)
+"""These find little. On real nodes they get half of the time limit, unless the user names them."""
+MIN_SHORT_TIME_LIMIT_S: Final = 10.0
 
 HOLDING_FAULTS: Final = ("partition", "pause")
 CRASHING_FAULTS: Final = ("kill", "restart")
@@ -40,11 +45,13 @@ LOAD_OPERATIONS: Final = 100_000
 SIMULATED_LOAD_OPERATIONS: Final = 10_000
 """Simulated operations take far longer than the virtual time that they cover."""
 
-NESTED_OPERATION_TIMEOUT_S: Final = 5.0
-"""Longer than a node is held, so that a client's own retry can reach another node."""
+NESTED_CLIENTS: Final = (0, 20, 20, 40)
+"""One is drawn as the minimum. With few clients, hardly any request is in progress at the moment of a crash."""
+NESTED_OPERATION_TIMEOUT_S: Final = 10.0
+"""Longer than a node is usually held, so that a client's own retry can reach another node."""
 
 STRESS_SHARE: Final = 0.75
-"""The share of runs with stress settings. The others have the defaults, with which the system is deployed."""
+"""The share of runs without crash points that have stress settings. The others test the defaults."""
 
 _MIN_NODES_FOR_FAILOVER = 3
 
@@ -105,7 +112,7 @@ def list_needs(profile: str) -> Iterator[Sequence[str]]:
         yield from (HOLDING_FAULTS, CRASHING_FAULTS)
     if profile == ELECTIONS:
         yield (*HOLDING_FAULTS, "kill")
-    if profile == POWER:
+    if profile in (POWER, ERRORS):
         yield ("disk",)
 
 

@@ -2,15 +2,16 @@
 
 There is no learning phase: a node is held at the first point that matches a pattern and is not skipped, even at one
 that no run has seen before. Points and kinds of crash are swept together, since a power failure may undo the very
-operation that a kill would expose.
+operation that a kill would expose. An I/O error counts as a kind of crash here. Its point is the one before the call
+that fails.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from random import Random
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -19,10 +20,35 @@ from splitbrain.harness.environments.points import format_exact_pattern
 from splitbrain.harness.untrusted import Count, Integer
 
 PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
-Crash = Literal["kill", "lose", "torn"]
+Crash = Literal[
+    "kill", "lose", "torn", "failed-syncs", "failed-writes", "full-disk", "failed-sync", "failed-write", "refused-write"
+]
 KILL: Final = "kill"
 CRASHES: Final[tuple[Crash, ...]] = (KILL, "lose", "torn")
 """Each may lose what those before it lose."""
+
+
+class Error(NamedTuple):
+    """An I/O error: the fault that causes it, the calls that it can hit, and its rank."""
+
+    item: str
+    calls: tuple[str, ...]
+    rank: int
+
+
+_SYNCS, _NEED_SPACE = ("sync", "syncdir"), ("write", "create", "allocate")
+ERRORS: Final[Mapping[Crash, Error]] = {
+    "failed-syncs": Error("disk:fail-lose", _SYNCS, 0),
+    "failed-writes": Error("disk:fail:call=write", ("write",), 0),
+    "full-disk": Error("disk:full", _NEED_SPACE, 1),
+    "failed-sync": Error("disk:fail-lose:times=1", _SYNCS, 2),
+    "failed-write": Error("disk:fail:call=write:times=1", ("write",), 2),
+    "refused-write": Error("disk:full:times=1", _NEED_SPACE, 2),
+}
+"""A lasting error is the surest to expose a program that ignores it. After a single one, the program can carry on."""
+
+FIRST_UPDATES: Final = "after the first updates"
+"""The sweep counts this moment of the first start like a point."""
 
 _RANKS: Mapping[Crash, Sequence[str]] = {
     KILL: ("after (rename|unlink|rmdir|truncate|link)", "after (create|mkdir)", "after (write|allocate)"),
@@ -32,23 +58,42 @@ _RANKS: Mapping[Crash, Sequence[str]] = {
 """The points at which each kind of crash most often leaves a state that no other crash leaves, best first."""
 _LAST_RANK = 3
 
+_Cost = tuple[bool, int]
+"""Whether the profile has tried the point in any way, and a number that grows with each try of this crash."""
+
+_REPEAT_COST = 1
+"""A point that only other profiles have hit loses a rank."""
+
 _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
 
-_PASSES_TO_FORGET: Mapping[Crash, int] = {KILL: 3, "lose": 3, "torn": 10}
+_PASSES_TO_FORGET: Mapping[Crash, int] = {**dict.fromkeys((*CRASHES, *ERRORS), 3), "torn": 10}
 """A bug may not show every time, least of all after a torn write, and an episode may miss its point."""
+
+_MAX_SEEN = 2000
+"""A program whose file names all differ has no end of points."""
 
 _FAILURES_PER_RANK = 3
 """A kind of crash that has failed at this many points probably fails anywhere, and loses a rank."""
 
 
 class Aim(Struct, frozen=True):
-    """Crash in this way at the first point that matches the pattern and is not skipped. `draw` seeds the episode."""
+    """Crash in this way at the first point that matches the pattern and is not skipped. `draw` seeds the episode.
+
+    If it `is_guess`, there may be no such point. If it `is_survey`, the nodes first serve for long, to show rare ones.
+    With a `first` point, the same kind of crash there precedes the one in the recovery.
+    """
 
     crash: Crash
     pattern: str
     skipped: tuple[str, ...]
     draw: int
+    is_guess: bool = False
+    is_survey: bool = False
+    first: str | None = None
+
+    def matches(self, point: str) -> bool:
+        return point not in self.skipped and re.search(self.pattern, point) is not None
 
 
 class Failure(Struct, frozen=True):
@@ -65,55 +110,102 @@ class Failure(Struct, frozen=True):
     campaign: str | None = None
     is_stressed: bool = False
     passes: Count = 0
+    first: PointName | None = None
 
     def __str__(self) -> str:
         return f"{self.crash} at `{self.point}` in {self.profile}"
 
     @property
     def aim(self) -> Aim:
-        return Aim(self.crash, format_exact_pattern(self.point), (), self.draw)
+        return Aim(self.crash, format_exact_pattern(self.point), (), self.draw, first=self.first)
 
 
 class Sweep(Struct):
     """What is known about the points of one system.
 
     `hits` counts the crashes by profile, point and kind. `reachable` has the points of each activity, which is a
-    profile with certain settings, once an episode has seen all of them.
+    profile with certain settings, once an episode has run to its end. `seen` has those of all finished runs, and
+    `absent` those for which an activity has waited in vain. `surveyed` lists activities; see `Aim`.
     """
 
     format: Literal[1] = 1
     hits: dict[str, dict[PointName, dict[Crash, Count]]] = {}
     reachable: dict[str, list[PointName]] = {}
     failures: list[Failure] = []
+    seen: list[PointName] = []
+    absent: dict[str, list[PointName]] = {}
+    surveyed: list[str] = []
 
     def choose(self, profile: str, activity: str, crashes: Sequence[Crash], random: Random) -> Aim:
-        """Return the aim with the lowest cost among the reachable points.
+        """Return the aim with the lowest cost among the reachable points, of which untried ones come first.
 
-        Until these are known, aim at all the best points for a kill, and then let an episode run to its end.
+        Once all are tried, look for the points that runs have seen elsewhere, and that no episode has hit.
         """
         reachable = self.reachable.get(activity)
         costs = {
-            (point, crash): self._compute_cost(profile, point, crash) for point in reachable or () for crash in crashes
+            (point, crash): self._compute_cost(profile, point, crash)
+            for crash in crashes
+            for point in _list_targets(reachable or (), crash)
         }
-        best = min(costs.values(), default=(False, 0 if reachable is None else _LAST_RANK))
-        crash = random.choice([crash for (_, crash), cost in costs.items() if cost == best] or CRASHES[:1])
-        known = {*(reachable or ()), *self.hits.get(profile, ()), *(failure.point for failure in self.failures)}
-        skipped = sorted(point for point in known if self._compute_cost(profile, point, crash) > best)
-        is_any_better = best[0] or best[1] >= _LAST_RANK
-        pattern = "." if is_any_better else f"^({'|'.join(dict.fromkeys(_RANKS[crash][: best[1] + 1]))}) "
-        return Aim(crash, pattern, tuple(skipped), random.getrandbits(32))
+        if not costs:
+            return self._guess(profile, crashes, random, has_looked=reachable is not None)
+        best = min(costs.values())
+        if best[0] and KILL in crashes and (strays := self._list_strays(activity)):
+            return Aim(KILL, ".", tuple(sorted(self._list_known(KILL) - strays)), random.getrandbits(32))
+        crash = random.choice([crash for (_, crash), cost in costs.items() if cost == best])
+        aim, absent = self._aim(profile, crash, best, random), self.absent.get(activity, ())
+        is_guess = all(point in absent for point, kind in costs if kind == crash and aim.matches(point))
+        return replace(aim, is_guess=is_guess, is_survey=best[0] and activity not in self.surveyed)
 
-    def _compute_cost(self, profile: str, point: str, crash: Crash) -> tuple[bool, int]:
-        """Return whether the point was tried in any way, and a number that grows with each try of this crash."""
+    def choose_power_failure(self, profile: str, crashes: Sequence[Crash], random: Random) -> Aim | None:
+        """Return the kind that was tried least at `FIRST_UPDATES`; None if one has failed there."""
+        if not crashes or any(failure.point == FIRST_UPDATES for failure in self.failures):
+            return None
+        hits = self.hits.get(profile, {}).get(FIRST_UPDATES, {})
+        return Aim(min(crashes, key=lambda crash: hits.get(crash, 0)), FIRST_UPDATES, (), random.getrandbits(32))
+
+    def list_survived(self, profile: str, crash: Crash) -> list[str]:
+        """Return the points at which the profile has tried this kind of crash, and nothing has failed."""
+        failed = {failure.point for failure in self.failures}
+        return [point for point, hits in self.hits.get(profile, {}).items() if crash in hits and point not in failed]
+
+    def _guess(self, profile: str, crashes: Sequence[Crash], random: Random, has_looked: bool) -> Aim:
+        """Aim at the best kind of point, but not at one that earlier runs never saw or that an episode has missed."""
+        ranks = [(_rank(point, crash), crash) for crash in crashes for point in _list_targets(self.seen, crash)]
+        rank, crash = min(ranks, key=lambda pair: pair[0], default=(0, crashes[0]))
+        cost = (False, _LAST_RANK if has_looked else rank + _REPEAT_COST)
+        return replace(self._aim(profile, crash, cost, random, _LAST_RANK if has_looked else rank), is_guess=True)
+
+    def _aim(self, profile: str, crash: Crash, cost: _Cost, random: Random, rank: int | None = None) -> Aim:
+        """Return the aim at all points that cost no more than this, be they known or not."""
+        skipped = [point for point in self._list_known(crash) if self._compute_cost(profile, point, crash) > cost]
+        rank = cost[1] if rank is None else rank
+        if crash in ERRORS:
+            pattern = f"^({'|'.join(f'before {call}' for call in ERRORS[crash].calls)}) "
+        else:
+            is_any = cost[0] or rank >= _LAST_RANK
+            pattern = "." if is_any else f"^({'|'.join(dict.fromkeys(_RANKS[crash][: rank + 1]))}) "
+        return Aim(crash, pattern, tuple(sorted(skipped)), random.getrandbits(32))
+
+    def _list_known(self, crash: Crash) -> set[str]:
+        groups = (self.seen, *self.reachable.values(), *self.hits.values(), [other.point for other in self.failures])
+        return {*_list_targets([point for group in groups for point in group], crash)}
+
+    def _list_strays(self, activity: str) -> set[str]:
+        """Return the points that no episode has hit or come to, and for which this activity has not waited yet."""
+        return {*self.seen}.difference(self.absent.get(activity, ()), *self.reachable.values(), *self.hits.values())
+
+    def _compute_cost(self, profile: str, point: str, crash: Crash) -> _Cost:
         hits = self.hits.get(profile, {}).get(point, {})
-        rank = next((rank for rank, start in enumerate(_RANKS[crash]) if re.match(f"{start} ", point)), _LAST_RANK)
         # What a torn write leaves is random, so it is worth more tries, and a second even after a failure.
         tries, is_random = hits.get(crash, 0), crash == "torn"
-        milder = CRASHES[: CRASHES.index(crash) + (0 if is_random and tries == 1 else 1)]
+        kinds = (crash,) if crash in ERRORS else CRASHES
+        milder = kinds[: kinds.index(crash) + (0 if is_random and tries == 1 else 1)]
         has_failed = any(failure.point == point and failure.crash in milder for failure in self.failures)
         failed_points = {failure.point for failure in self.failures if failure.crash == crash}
-        cost = rank + tries * (1 if is_random else 2) + len(failed_points) // _FAILURES_PER_RANK
-        return bool(hits) or has_failed, cost + _FAILURE_COST * has_failed
+        cost = _rank(point, crash) + tries * (1 if is_random else 2) + len(failed_points) // _FAILURES_PER_RANK
+        is_repeat = not hits and any(point in points for points in self.hits.values())
+        return bool(hits) or has_failed, cost + _REPEAT_COST * is_repeat + _FAILURE_COST * has_failed
 
     def note_hit(self, profile: str, activity: str, point: str, crash: Crash, passed: Collection[str]) -> None:
         """Count a crash at the point. On the way there, the nodes `passed` others."""
@@ -122,9 +214,16 @@ class Sweep(Struct):
         if activity in self.reachable:
             self.reachable[activity] = sorted({*self.reachable[activity], *passed})
 
-    def note_miss(self, activity: str, passed: Collection[str]) -> None:
+    def note_miss(self, activity: str, passed: Collection[str], aim: Aim | None = None) -> None:
         """Note that an episode ran to its end. Points that it did not pass stay watched, but nothing waits for them."""
+        if aim is not None and not aim.is_guess:
+            missed = filter(aim.matches, self._list_known(aim.crash))
+            self.absent[activity] = sorted({*self.absent.get(activity, ()), *missed})
         self.reachable[activity] = sorted(passed)
+
+    def note_seen(self, points: Iterable[str]) -> None:
+        """Add the points of a finished run."""
+        self.seen = sorted({*self.seen, *points})[:_MAX_SEEN]
 
     def note_outcome(self, crash: Failure, has_failed: bool) -> None:
         """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""
@@ -139,5 +238,22 @@ class Sweep(Struct):
                 own = self.hits.setdefault(profile, {}).setdefault(point, {})
                 own |= {crash: max(count, own.get(crash, 0)) for crash, count in counts.items()}
         self.reachable |= other.reachable
+        self.absent |= other.absent
+        self.surveyed = sorted({*self.surveyed, *other.surveyed})
+        self.note_seen(other.seen)
         for failure in other.failures:
             self.note_outcome(failure, has_failed=True)
+
+
+def _list_targets(points: Iterable[str], crash: Crash) -> list[str]:
+    """Return where this kind can hit a node that comes to these points. An error comes before one of its calls."""
+    if crash not in ERRORS:
+        return [*points]
+    calls = [point.partition(" ")[2] for point in points]
+    return [f"before {call}" for call in dict.fromkeys(calls) if call.partition(" ")[0] in ERRORS[crash].calls]
+
+
+def _rank(point: str, crash: Crash) -> int:
+    if crash in ERRORS:
+        return ERRORS[crash].rank
+    return next((rank for rank, start in enumerate(_RANKS[crash]) if re.match(f"{start} ", point)), _LAST_RANK)

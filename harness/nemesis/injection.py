@@ -83,6 +83,11 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
         """The links that the fault cuts. The controller probes them to verify the cut."""
         return frozenset()
 
+    @property
+    def waits_for_calls(self) -> bool:
+        """Whether the fault shows only in later calls to the disk, which a node at a crash point cannot make."""
+        return False
+
     @abstractmethod
     def describe(self) -> str:
         """Return a short description, such as `n3 from n1, n2`."""

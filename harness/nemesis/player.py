@@ -44,11 +44,17 @@ class _StepFailedError(Exception):
 
 
 class Script(Struct, frozen=True):
-    """The steps of a round. They pass by the `skipped` points. If `is_watched`, the first one's watch has begun."""
+    """The steps of a round. If `is_watched`, the first one's watch has begun.
+
+    The last wait for a point passes by the `skipped` ones.
+    """
 
     steps: Sequence[Step]
     skipped: tuple[str, ...] = ()
     is_watched: bool = False
+
+    def list_skipped(self, step: WaitForPoint) -> tuple[str, ...]:
+        return self.skipped if step == [other for other in self.steps if isinstance(other, WaitForPoint)][-1] else ()
 
 
 class Played(Struct):
@@ -63,6 +69,8 @@ class Played(Struct):
     point: Point | None = None
     passed: Sequence[str] = ()
     has_missed: bool = False
+    completed: int = 0
+    """How many steps were carried out."""
 
 
 class ScenarioPlayer:
@@ -107,7 +115,7 @@ class ScenarioPlayer:
             except _StepFailedError as error:
                 self._played.problem = f"step {index + 1}: {error}"
                 break
-            previous_began_ns = began_ns
+            previous_began_ns, self._played.completed = began_ns, index + 1
         await self._points.end()
         while self._active and not self._is_cancelled():
             await self._stop(self._active[0])
@@ -168,10 +176,10 @@ class ScenarioPlayer:
     def _build_watch(self, step: WaitForPoint, script: Script) -> PointWatch:
         """Return the step's watch. Before a step has chosen the nodes of `previous`, they may be any."""
         nodes = self._environment.nodes if PREVIOUS in step.roles else self._find_nodes(step.roles)
-        return PointWatch(nodes, step.pattern, script.skipped)
+        return PointWatch(nodes, step.pattern, script.list_skipped(step))
 
     async def _wait_for_point(self, step: WaitForPoint, script: Script, index: int) -> Trigger | None:
-        watch = PointWatch(self._find_nodes(step.roles), step.pattern, script.skipped)
+        watch = PointWatch(self._find_nodes(step.roles), step.pattern, script.list_skipped(step))
         if not (isinstance(script.steps[index - 1], Start | Stop) if index else script.is_watched):
             await self._points.watch(watch)
         deadlines_ns = [self._deadline_ns(step.seconds)]
@@ -195,7 +203,7 @@ class ScenarioPlayer:
         elif not self._is_cancelled():
             self._played.steps[index:], self._played.has_missed = [], True
             when = "while starting" if step.while_starting else f"within {step.seconds:g} s"
-            missing = f"no {'new ' if script.skipped else ''}point that matches /{short(step.pattern)}/"
+            missing = f"no {'new ' if watch.skipped else ''}point that matches /{short(step.pattern)}/"
             raise _StepFailedError(f"{', '.join(watch.nodes)} reached {missing} {when}")
         return trigger
 

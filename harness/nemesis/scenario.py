@@ -49,7 +49,7 @@ _UNUSED_INTERVAL_S = 10.0
 
 _FORMS = (
     "`wait 2s`, `start FAULT`, `start FAULT on ROLE`, `stop FAULT`, `next round`, or `wait up to 10s for` followed by "
-    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/`, `a new leader` or `an update`"
+    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/`, `a new leader`, `an update` or `the first update`"
 )
 
 
@@ -99,12 +99,16 @@ class WaitForLeader(Struct, frozen=True):
 
 
 class WaitForUpdate(Struct, frozen=True):
-    """Wait until an update that is invoked from now on succeeds."""
+    """Wait until an update that is invoked from now on succeeds.
+
+    If it `is_first`, what the nodes have written in their first start is durable only if they have synced it.
+    """
 
     seconds: float
+    is_first: bool = False
 
     def __str__(self) -> str:
-        return f"wait up to {_format_duration(self.seconds)} for an update"
+        return f"wait up to {_format_duration(self.seconds)} for {'the first' if self.is_first else 'an'} update"
 
 
 class Start(Struct, frozen=True):
@@ -157,6 +161,10 @@ def find_first_start(steps: Sequence[Step]) -> WaitForPoint | None:
     return steps[0] if steps and isinstance(steps[0], WaitForPoint) and steps[0].while_starting else None
 
 
+def awaits_first_update(steps: Sequence[Step]) -> bool:
+    return bool(steps) and isinstance(steps[0], WaitForUpdate) and steps[0].is_first
+
+
 def _format_duration(seconds: float) -> str:
     return f"{round(seconds * 1000)}ms" if seconds < 1 else f"{format_number(round(seconds, 3))}s"
 
@@ -191,6 +199,8 @@ def parse_scenario(scenario: Sequence[str], custom: Collection[str] | None = Non
         try:
             step = _parse_step(text.strip(), custom)
             _require_valid_order(steps[first:], step)
+            if index and awaits_first_update([step]):
+                raise ValueError("only the first step can wait for the first update; write `an update`")
             if isinstance(step, NextRound):
                 first = index + 1
                 _require_more_rounds(steps, scenario[first:])
@@ -218,8 +228,9 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
         if problem := find_trigger_problem(None, match[3], AT):
             raise ValueError(problem.replace(f"{AT}=", "the pattern", 1))
         return WaitForPoint(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3], bool(match[4]))
-    if match := re.fullmatch(r"wait +up +to +(\S+) +for +(?:(a +new +leader)|an +update)", text):
-        return (WaitForLeader if match[2] else WaitForUpdate)(_DURATION.parse(match[1]) / 1000)
+    if match := re.fullmatch(r"wait +up +to +(\S+) +for +(?:(a +new +leader)|(?:an|(the +first)) +update)", text):
+        seconds = _DURATION.parse(match[1]) / 1000
+        return WaitForLeader(seconds) if match[2] else WaitForUpdate(seconds, is_first=bool(match[3]))
     if text.split() == NEXT_ROUND.split():
         return NextRound()
     if match := re.fullmatch(r"start +(\S+)(?: +on +(.+))?", text):

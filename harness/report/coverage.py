@@ -32,7 +32,8 @@ def describe_coverage(
     if failovers is not None:
         facts.append(("leader changes", str(failovers)))
     if points is not None:
-        facts.append(("crash points", f"{len(points)} seen, {sum(row.hit > 0 for row in points)} hit"))
+        hit = sum(row.hit > 0 for row in points)
+        facts.append(("crash points", f"{len(points)} seen, {hit} hit, {len(points) - hit} left"))
     return facts + [("warning", short(text, _MAX_WARNING_LENGTH)) for text in list(warnings.values())[:_MAX_WARNINGS]]
 
 

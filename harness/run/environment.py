@@ -74,7 +74,7 @@ def create_environment(
 ) -> Environment:
     """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there."""
     # Without disk faults, a separate small disk would only risk running full.
-    layers = test.select_layers(system) | ({"disk"} if test.needs_points or wants_disk_layer else set())
+    layers = test.select_layers(system) | ({"disk"} if test.needs_disk_layer or wants_disk_layer else set())
     disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
     _require_environment(test)
     if test.environment == "docker":
@@ -126,8 +126,8 @@ def _require_faults(
 ) -> None:
     """Raise the `UsageError` that the run would raise once its cluster has formed."""
     select_run_faults(test, system, test.environment, capabilities, obstacles)
-    if Capability.DISK in obstacles and (test.names_points or (test.needs_points and test.names_profile)):
-        raise UsageError(f"crash points are not possible: {obstacles[Capability.DISK]}")
+    if Capability.DISK in obstacles and (test.disk_layer_request or (test.needs_disk_layer and test.names_profile)):
+        raise UsageError(f"{test.disk_layer_request or 'crash points'} are not possible: {obstacles[Capability.DISK]}")
 
 
 def require_possible(test: Test) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from random import Random
@@ -12,16 +13,17 @@ from splitbrain.harness.checks.exercised import POINT, Request
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.ledger import PAUSED
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.explore import profiles
-from splitbrain.harness.explore.episodes import Episodes
+from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
 from splitbrain.harness.explore.plan import find_situation
-from splitbrain.harness.explore.sweep import CRASHES, KILL, Aim, Crash, Failure
+from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, KILL, Aim, Crash, Failure, Sweep
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
-from splitbrain.harness.nemesis.scenario import parse_scenario
+from splitbrain.harness.nemesis.scenario import WaitForUpdate, awaits_first_update, parse_scenario
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
 from splitbrain.harness.store import RunDirectory, Say
@@ -29,6 +31,10 @@ from splitbrain.harness.stored_runs.files import load_assignment
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted import BadRecord
+from splitbrain.harness.workloads import WORKLOADS
+
+_POLL_S = 0.1
+_MIN_GUESS_S = 1.0
 
 
 class ExploredRounds:
@@ -45,6 +51,7 @@ class ExploredRounds:
         asked = test.as_requested
         subject = name_subject(system.name, len(asked.nodes), asked.workload, asked.mutant, asked.tuning)
         self._test, self._profile, self._memory = test, test.profile, Memory(directory.store, subject, say)
+        self._has_points = self._profile in profiles.POINT_PROFILES
         self._campaign, self._is_stressed = _find_campaign(directory), test.tuning != asked.tuning
         self.fault_specs = test.nemesis
         self.random = Random(f"{test.seed}/scenario")
@@ -59,11 +66,15 @@ class ExploredRounds:
         self._hits = 0
         self._misses: list[str | None] = []
         """The problem of each episode since the last that reached a point."""
+        self._began_ns = 0
+        self._longest_wait_s: float | None = None
+        """The longest that an episode has taken to reach its point."""
+        self._restart_s: float | None = None
 
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
         if len(self._misses) >= MAX_INCOMPLETE_ROUNDS and (self._test.crashes_first_start or not self._hits):
             return f"no episode reached a point; in the last, {self._misses[-1]}"
-        no_points = await cluster.describe_missing_points() if self._profile in profiles.POINT_PROFILES else None
+        no_points = await cluster.describe_missing_points() if self._has_points else None
         self._situation = replace(self._situation, faults=[fault.fault.name for fault in faults], no_points=no_points)
         obstacle = profiles.find_obstacle(self._profile, self._situation)
         cause = (
@@ -72,63 +83,116 @@ class ExploredRounds:
         return f"{obstacle}: {cause}" if cause else obstacle
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
-        self._aim = aim = self._choose_aim() if self._profile in profiles.POINT_PROFILES else None
-        random = self.random if aim is None else Random(aim.draw)
-        episodes = Episodes(self._situation, random, patience_s, self._power_failures, self._list_data_losses(cluster))
-        return Script(parse_scenario(episodes.draw(self._profile, aim)), aim.skipped if aim else ())
+        test, is_first, self._began_ns = self._test, not self._began_ns, cluster.environment.now_ns() or 1
+        if is_first and test.revision and self._profile == profiles.NESTED:
+            cluster.environment.spawn(self._time_restart(cluster))
+        self._aim = aim = self._choose_aim() if self._has_points else None
+        steps = parse_scenario(self._create_episodes(cluster, patience_s).draw(self._profile, aim))
+        if test.revision and self._has_updates and not test.crashes_first_start:
+            steps.insert(0, WaitForUpdate(self._update_limit_s))
+        return Script(steps, aim.skipped if aim else ())
+
+    async def choose_control_script(self, cluster: Cluster) -> Script | None:
+        """Learn the points of the first start, and cut the power after it, unless the nodes have written nothing."""
+        points = cluster.environment.points
+        if points is None or not (passed := await points.count(self._test.nodes)):
+            return None
+        with self._memory.open() as sweep:
+            sweep.reachable.setdefault(self._activity, sorted(passed))
+            crashes = [crash for crash in self._crashes if crash != KILL and self._has_updates]
+            retry = self._choose_retry(sweep, is_control=True)
+            self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
+        episodes = self._create_episodes(cluster, self._update_limit_s)
+        return Script(parse_scenario(episodes.lose_first_files(self._aim))) if self._aim else None
+
+    def _create_episodes(self, cluster: Cluster, patience_s: float) -> Episodes:
+        random = self.random if self._aim is None else Random(self._aim.draw)
+        # If there is another point of the kind that was reached, it is most likely in the same cycle of compaction.
+        guess_s = round(min(_MIN_GUESS_S + 2 * (self._longest_wait_s or SERVICE_WAIT_S), SERVICE_WAIT_S), 1)
+        losses = self._list_data_losses(cluster)
+        return Episodes(self._situation, random, patience_s, self._power_failures, losses, self._restart_s, guess_s)
+
+    async def _time_restart(self, cluster: Cluster) -> None:
+        """Measure how long the first node that is restarted takes to answer."""
+        environment, downtime = cluster.environment, cluster.ledger.downtime
+        while True:
+            down = next((down for down in downtime if down.cause != PAUSED and down.end < math.inf), None)
+            if down is not None and await cluster.statuses([down.node]):
+                self._restart_s = environment.now_ns() / 1e9 - down.end
+                return
+            await environment.sleep(_POLL_S)
 
     def _choose_aim(self) -> Aim:
         with self._memory.open() as sweep:
-            due = [failure for failure in sweep.failures if self._is_due(failure) and failure.profile == self._profile]
-            retries = (failure for failure in due if self._has_time and self._is_stressed >= failure.is_stressed)
-            if (retry := next(retries, None)) is not None:
-                self._retry = retry
-                return retry.aim
-            self._retry = None
-            avoided = [failure for failure in sweep.failures if self._campaign in (None, failure.campaign)]
-            for failure in avoided:
-                self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
-            return replace(sweep, failures=avoided).choose(self._profile, self._activity, self._crashes, self.random)
+            if retry := self._choose_retry(sweep, is_control=False):
+                return retry
+            aim = self._avoid_failures(sweep).choose(self._profile, self._activity, self._crashes, self.random)
+            if aim.is_survey:
+                sweep.surveyed.append(self._activity)
+            survived = sweep.list_survived(profiles.SERVICE, aim.crash) if self._profile == profiles.RECOVERY else ()
+            return (
+                replace(aim, first=self.random.choice(survived)) if survived and self.random.random() < 2 / 3 else aim
+            )
+
+    def _choose_retry(self, sweep: Sweep, is_control: bool) -> Aim | None:
+        due = [failure for failure in sweep.failures if self._is_due(failure) and failure.profile == self._profile]
+        possible = (failure for failure in due if self._has_time and self._is_stressed >= failure.is_stressed)
+        self._retry = next((failure for failure in possible if (failure.point == FIRST_UPDATES) == is_control), None)
+        return self._retry.aim if self._retry else None
+
+    def _avoid_failures(self, sweep: Sweep) -> Sweep:
+        """Return the sweep with only the failures that this run avoids, and warn about them."""
+        avoided = [failure for failure in sweep.failures if self._campaign in (None, failure.campaign)]
+        for failure in avoided:
+            self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
+        return replace(sweep, failures=avoided)
 
     def _is_due(self, failure: Failure) -> bool:
         """Return whether the failure has yet to be retried."""
         is_new = failure.seed == self._test.seed if self._campaign is None else failure.campaign != self._campaign
-        return is_new and failure.crash in self._crashes
+        return is_new and failure.crash in (KILL, *self._power_failures, *ERRORS)
 
     def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
         return replace(next(fault for fault in faults if fault.fault.name == spec.name), given=spec.given)
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
-        if (aim := self._aim) is None:
+        aim, self._aim = self._aim, None
+        if aim is None:
             return
-        if played.point is not None:
-            self._hits, self._misses = self._hits + 1, []
+        point, seed = None, self._test.seed
+        if played.point is not None and not played.has_missed:
+            point, self._hits, self._misses = played.point.name, self._hits + 1, []
+            self._longest_wait_s = max(self._longest_wait_s or 0, (played.point.time_ns - self._began_ns) / 1e9)
+        elif awaits_first_update(played.steps):
+            point = None if played.problem else FIRST_UPDATES
         elif self._retry is None and not has_failed:
             self._misses.append(played.problem)
         with self._memory.open() as sweep:
-            if played.point is not None:
-                point, seed = played.point.name, self._test.seed
+            if point is not None:
                 sweep.note_hit(self._profile, self._activity, point, aim.crash, played.passed)
                 crash = Failure(self._profile, point, aim.crash, seed, aim.draw, self._campaign, self._is_stressed)
-                sweep.note_outcome(crash, has_failed)
+                sweep.note_outcome(replace(crash, first=aim.first), has_failed)
                 self._retried += [str(crash)] if self._retry or has_failed else []
                 self._warnings.pop(f"avoided {crash}", None)
             elif played.has_missed and not has_failed and (retry := self._retry) is not None:
                 sweep.note_outcome(retry, has_failed=False)  # a fix may have removed the point
                 self._retried.append(str(retry))
                 self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
-            elif played.has_missed and not has_failed:
-                sweep.note_miss(self._activity, played.passed)
+            elif played.has_missed and not has_failed and (aim.first is None or played.point is not None):
+                sweep.note_miss(self._activity, played.passed, aim)
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Without points, an incomplete round is no reason to exceed the time limit: its faults were real."""
         self._has_time = measure_rounds(rounds) < self._test.time_limit_s
-        is_untested = self._aim is not None and not self._hits and len(self._misses) < MAX_INCOMPLETE_ROUNDS
+        is_untested = self._has_points and not self._hits and len(self._misses) < MAX_INCOMPLETE_ROUNDS
         return self._has_time or is_untested
 
     def amend(self, results: Results) -> Results:
-        """Return the results with the failed points that the run retried, and those that its campaign has yet to."""
+        """Remember the run's points. Add the failed ones that it retried, and those that its campaign has yet to."""
         assert self._test.explore
+        if results.points:
+            with self._memory.open() as sweep:
+                sweep.note_seen(row.point for row in results.points)
         situation, counts = find_situation(self._test), Counter(self._retried)
         requests = [
             Request(POINT, name, True, count, f"{count} episodes aimed at it") for name, count in counts.items()
@@ -144,7 +208,19 @@ class ExploredRounds:
 
     @property
     def _crashes(self) -> list[Crash]:
+        if self._profile == profiles.ERRORS:
+            return [*ERRORS]
         return [crash for crash in CRASHES if crash == KILL or crash in self._power_failures]
+
+    @property
+    def _has_updates(self) -> bool:
+        workload = WORKLOADS.find(self._test.workload)
+        return not workload.calls or not {*workload.operation_names()} <= {*workload.reads}
+
+    @property
+    def _update_limit_s(self) -> float:
+        """A system may answer reads long before it accepts updates, after its first start and after a recovery."""
+        return max(self._test.recovery_limit_s, self._test.timeouts.startup_timeout)
 
     @property
     def _power_failures(self) -> Mapping[str, str]:
@@ -166,7 +242,8 @@ class ExploredRounds:
 
     @property
     def _activity(self) -> str:
-        return f"{self._profile} with stress" if self._is_stressed else self._profile
+        activity = profiles.SERVICE if self._profile == profiles.ERRORS else self._profile
+        return f"{activity} with stress" if self._is_stressed else activity
 
 
 def _find_campaign(directory: RunDirectory) -> str | None:

@@ -1,6 +1,6 @@
 """Run a test that crashes nodes in their first start. A cluster starts only once, so each round needs a new one.
 
-The first cluster is left alone: a crash can be blamed for a cluster that does not form only if one forms without it.
+The first cluster starts undisturbed: a crash can be blamed for a cluster that does not form only if one forms without.
 Every cluster is checked in full. The run keeps the files of the last, which is the one that failed if any did.
 """
 
@@ -46,7 +46,9 @@ def run_first_starts(
             control, deadline_ns = session.observations, now_ns() + int(test.time_limit_s * 1e9)
         control.hits = session.observations.hits
         misses = 0 if results.faults or not number else misses + 1
-        if results.faults:
+        if results.faults and not number:
+            is_over = results.verdict is not Verdict.VALID
+        elif results.faults:
             is_over = results.verdict is not Verdict.VALID or now_ns() >= deadline_ns or not _has_hit(results)
         else:
             retries = sum(request.count for request in results.requests if request.kind == POINT)

@@ -51,6 +51,9 @@ class RoundSource(Protocol):
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         """Return the steps of the next round. `patience_s` bounds each of their waits for the cluster."""
 
+    async def choose_control_script(self, cluster: Cluster) -> Script | None:
+        """Return steps, if any, for the cluster that has shown that an undisturbed first start works."""
+
     def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
         """Return the fault of a `start` step."""
 

@@ -32,6 +32,9 @@ class ScenarioRounds:
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         return Script(self._rounds[self._count % len(self._rounds)])
 
+    async def choose_control_script(self, cluster: Cluster) -> None:
+        return None
+
     def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
         return faults[self.fault_specs.index(spec)]
 

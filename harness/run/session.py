@@ -47,7 +47,14 @@ from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.process import RestartFault, require_known_role
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
-from splitbrain.harness.nemesis.scenario import Wait, WaitForLog, assign_roles, find_first_start
+from splitbrain.harness.nemesis.scenario import (
+    Wait,
+    WaitForLog,
+    WaitForUpdate,
+    assign_roles,
+    awaits_first_update,
+    find_first_start,
+)
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.triggers import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
@@ -81,6 +88,9 @@ _SHORT_HISTORY_EVENTS = 20_000
 _CALM = Script([Wait(0.5)])
 """What follows a first start: clients work briefly, to show that the cluster serves them."""
 
+_EARLY_RATE = 20.0
+"""The rate until a power failure after the first updates. More could cause a checkpoint, which syncs everything."""
+
 RANDOM_STREAMS = ("generator", "clients", NEMESIS)
 """The names of a test's random streams. Each is seeded separately, so draws from one do not affect the others."""
 
@@ -90,7 +100,7 @@ class Session:
 
     Each round from that has all phases from the main phase to the custom checks, except the closing faults. A cluster
     that is crashed in its first start has only that round. It needs a `control`: the observations of an earlier cluster
-    that was left alone (`run.first_start`).
+    that started undisturbed (`run.first_start`).
     """
 
     def __init__(
@@ -108,6 +118,7 @@ class Session:
         self.environment = environment
         self.system = system
         self.cluster = Cluster(environment, system)
+        self.cluster.members.may_linger = bool(test.revision)
         self.directory = directory
         self.recorder = recorder
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
@@ -149,6 +160,8 @@ class Session:
         """
         if self._source is not None and self._control is not None:
             self._watch_first_start(self._source, self._control)
+        elif self.test.tests_first_start:
+            self.environment.first_start_watch = PointWatch((), "")
         remains = self.environment.cleanup_record()
         if remains is not None:
             self.undo_log = FileUndoLog(RunEntry(self.environment.name, str(self.directory.path), remains))
@@ -308,7 +321,10 @@ class Session:
     async def _watch_started_nodes(self, driver: Driver, limit_s: float) -> None:
         """Repeat the final phase if a node exits soon after its last start, although it had opened its port."""
         cluster = self.cluster
-        starts_s = [down.end for down in cluster.ledger.downtime if down.cause != PAUSED and down.end < math.inf]
+        restarts = [down for down in cluster.ledger.downtime if down.cause != PAUSED and down.end < math.inf]
+        if self.test.profile and self.test.crashes_first_start:  # as in other episodes, an answer is enough
+            restarts = [down for down in restarts if cluster.served_ns.get(down.node, 0) / 1e9 < down.end]
+        starts_s = [down.end for down in restarts]
         if self._has_recovered and starts_s and not cluster.has_status:
             count = len(cluster.exits.seen)
             await self.environment.sleep(max(max(starts_s) + _MIN_UPTIME_S - self.environment.now_ns() / 1e9, 0))
@@ -380,8 +396,10 @@ class Session:
             nodes = min(self.test.concurrency, len(self.test.nodes)) if self._policy.watches_exits else 0
             rounds = RoundPlayer(cluster, driver, player, self.recorder, source.random, self._should_end_early, nodes)
             while True:
-                script = _CALM if is_single else source.choose_script(cluster, self.test.recovery_limit_s / 2)
-                timing, played = await rounds.play(self._workload.generator(self._pace), script)
+                script = await self._choose_script(source)
+                is_early, pace = awaits_first_update(script.steps) and not observations.rounds, self._pace
+                pace = msgspec.structs.replace(pace, rate=min(pace.rate, _EARLY_RATE)) if is_early else pace
+                timing, played = await rounds.play(self._workload.generator(pace), script)
                 played = self._first_start or played
                 observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, self.environment.now_ns()]
                 limit_s = await self._recover(driver, injector, faults)
@@ -389,15 +407,22 @@ class Session:
                 await self._run_custom_checks()
                 has_failed = not self._has_recovered or self._has_ended_early() or await self._has_failed()
                 source.note_outcome(played, has_failed)
-                if has_failed:
+                if has_failed or observations.missing_update:
                     return
-                if is_single or not self._workload.is_repeatable or not source.needs_another_round(observations.rounds):
+                is_done = not is_early and (is_single or not source.needs_another_round(observations.rounds))
+                if is_done or not self._workload.is_repeatable:
                     break
                 self._begin_next_round()
         if self._first_event:  # a later round may have destroyed the data of an earlier one
             self._first_event = 0
             await self._run_final_phase(driver, limit_s)
         await self._watch_started_nodes(driver, limit_s)
+
+    async def _choose_script(self, source: RoundSource) -> Script:
+        if not self.test.crashes_first_start:
+            return source.choose_script(self.cluster, self.test.recovery_limit_s / 2)
+        is_fresh = self._control is None and not self.observations.rounds
+        return (await source.choose_control_script(self.cluster) if is_fresh else None) or _CALM
 
     def _watch_first_start(self, source: RoundSource, control: RunObservations) -> None:
         """Choose the steps of the first start, and have the environment hold a node for them."""
@@ -452,7 +477,10 @@ class Session:
         steps = tuple(map(str, played.steps)) if source.records_steps else ()
         added = Round(timing.begin, self.environment.now_ns() / 1e9, timing.nodes, played.problem, steps)
         self.observations.rounds = [*self.observations.rounds, added]
-        self.observations.hits += played.point is not None
+        self.observations.hits += played.point is not None or (awaits_first_update(played.steps) and not played.problem)
+        match played.steps:
+            case [WaitForUpdate(seconds), *_] if self.test.profile and played.problem and not played.completed:
+                self.observations.missing_update = f"no update succeeded within {seconds:g} s without any active fault"
 
     def _begin_next_round(self) -> None:
         """Choose keys that no earlier round has used, and allow custom faults again."""
@@ -651,10 +679,10 @@ class Session:
         test = msgspec.structs.replace(self.test, nemesis=self._fault_specs)
         faults, skipped = select_run_faults(test, self.system, environment.name, environment.capabilities, obstacles)
         self.observations.skipped = {**skipped, **list_unexplored(self.test)}
-        wanted = self.test.select_layers(self.system) | ({DiskFault.name} if self.test.needs_points else set())
+        wanted = self.test.select_layers(self.system) | ({DiskFault.name} if self.test.needs_disk_layer else set())
         self.observations.layers = {name: obstacles.get(fault_type(name).capability) for name in sorted(wanted)}
-        if self.test.names_points and (reason := await self.cluster.describe_missing_points()):
-            raise UsageError(f"crash points are not possible: {reason}")
+        if (request := self.test.disk_layer_request) and (reason := await self.cluster.describe_missing_points()):
+            raise UsageError(f"{request} are not possible: {reason}")
         return faults
 
     def _create_final_reads(self, driver: Driver) -> FinalReads:

@@ -79,7 +79,7 @@ def _uses_simulator(recorded: Test, request: Request) -> bool:
     if request.environment is not None:
         return request.environment == SimEnvironment.name
     is_built_in = request.system in (None, recorded.system) and can_simulate(recorded.system) and not recorded.client
-    needs_files = recorded.needs_points or recorded.needs(Capability.DATA)
+    needs_files = recorded.needs_disk_layer or recorded.needs(Capability.DATA)
     return (is_built_in and not needs_files) or recorded.environment == SimEnvironment.name
 
 

@@ -1,24 +1,30 @@
-"""A store of registers with a log, snapshots and epochs, and its adapter. Each `bug` needs a crash at one point.
+"""A store of registers with a log, snapshots and epochs, and its adapter. Each `bug` needs a fault at one point.
 
     rename    a snapshot gets its final name before its content is synced
     unlink    the log is deleted before the snapshot that replaces it is durable
     epoch     the file `epoch` names the new log before that log is written
     recovery  recovery rewrites the log in place
     identity  the first start creates the file `identity` before it writes it, and no later start accepts an empty one
+    unsynced  the first start never syncs that file
+    fsync, write, full
+              the log ignores a failed sync, a failed write, or a full disk
+    snapshot  a failed write of a snapshot is ignored
 
 With `broken`, the store never starts. With `memory`, it writes no file.
 """
 
+import errno
 import json
 import os
 import socket
 import sys
 import threading
+from contextlib import contextmanager
 from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 from typing import ClassVar
 
-BUGS = ("rename", "unlink", "epoch", "recovery", "identity")
+BUGS = ("rename", "unlink", "epoch", "recovery", "identity", "unsynced", "fsync", "write", "full", "snapshot")
 
 
 class Store:
@@ -33,7 +39,9 @@ class Store:
 
     def identify(self):
         path = self.directory / "identity"
-        if not path.exists():
+        if not path.exists() and self.bug == "unsynced":
+            path.write_bytes(b"1")
+        elif not path.exists():
             (self.write_synced if self.bug == "identity" else self.replace)(path, b"1")
         elif not path.read_bytes():
             sys.exit("the identity is empty")
@@ -67,18 +75,34 @@ class Store:
                 self.index += 1
                 self.registers[key] = register = [new[0], register[1] + 1]
                 if self.bug != "memory":
-                    self.append(key, register)
+                    self.append_or_exit(key, register)
             return register
+
+    def append_or_exit(self, key, register):
+        try:
+            self.append(key, register)
+        except OSError:
+            os._exit(1)
 
     def append(self, key, register):
         self.records.append(json.dumps([self.index, key, register]).encode() + b"\n")
-        self.log.write(self.records[-1])
-        os.fsync(self.log.fileno())
+        with self.ignore("write", errno.EIO), self.ignore("full", errno.ENOSPC):
+            self.log.write(self.records[-1])
+        with self.ignore("fsync", errno.EIO):
+            os.fsync(self.log.fileno())
         if self.index % self.entries == 0:
             self.log.close()
             self.take_snapshot() if self.index % (3 * self.entries) else self.change_epoch()
             self.log = self.log_path.open("ab", buffering=0)
             self.sync_directory()
+
+    @contextmanager
+    def ignore(self, bug, code):
+        try:
+            yield
+        except OSError as error:
+            if (bug, code) != (self.bug, error.errno):
+                raise
 
     def take_snapshot(self):
         path, content = self.directory / f"snapshot.{self.index:09}", json.dumps([self.index, self.registers]).encode()
@@ -112,7 +136,8 @@ class Store:
 
     def write_synced(self, path, content):
         with path.open("wb", buffering=0) as file:
-            file.write(content)
+            with self.ignore(path.stem, errno.EIO):
+                file.write(content)
             os.fsync(file.fileno())
 
     def sync_directory(self):
@@ -141,7 +166,7 @@ from splitbrain import System, Versioned  # noqa: E402 - the nodes do not need i
 
 class CrashingStore(System):
     versions = "counted"
-    settings: ClassVar = {"bug": ["none", *BUGS, "broken", "memory"], "entries": ["20", "10"]}
+    settings: ClassVar = {"bug": ["none", *BUGS, "broken", "memory"], "entries": ["20", "10", "100000"]}
     stress_settings: ClassVar = {"entries": ["10"]}
 
     def files(self, node, nodes):

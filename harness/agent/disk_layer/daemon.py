@@ -74,11 +74,19 @@ class Daemon:
 
     # -- verbs
 
-    def set_faults(self, sync_delay_ms: float = 0, sync_error: bool = False, full: bool = False) -> None:
-        """Replace the active faults."""
+    def set_faults(
+        self,
+        sync_delay_ms: float = 0,
+        sync_error: bool = False,
+        full: bool = False,
+        write_error: bool = False,
+        times: int | None = None,
+    ) -> None:
+        """Replace the active faults. With `times`, only that many calls fail."""
         with self._lock:
             faults = self._faults
             faults.sync_delay_s, faults.sync_error, faults.is_full = sync_delay_ms / _MS_PER_S, sync_error, full
+            faults.write_error, faults.errors_left = write_error, times
 
     def counts(self, flush: bool = False) -> dict[str, int]:
         """Return the `Counts`. With `flush`, they include the stores into shared mappings so far."""
@@ -100,15 +108,19 @@ class Daemon:
 
     def lose_power(
         self, torn: bool = False, posix: bool = False, seed: int = 0, spared: Collection[str] = (), midway: bool = False
-    ) -> power_loss.Losses:
-        """Lose what is not durable, and return what that was. The node must be down.
+    ) -> dict[str, object]:
+        """Lose what is not durable, and return the `Losses`. The node must be down.
 
-        The files at the `spared` paths keep their content.
+        The files at the `spared` paths keep their content. `never_synced` names those of the others that lost data, and
+        of which nothing had been durable.
         """
         with self._bypass_kernel():
             for file in self._find_files(spared):
                 self._disk.clear_log(file)
-            return power_loss.lose_power(self._disk, torn=torn, posix=posix, random=Random(seed), midway=midway)
+            new = {format_path(path) for path, file in self._disk.root.walk() if isinstance(file, File) and file.is_new}
+            losses = power_loss.lose_power(self._disk, torn=torn, posix=posix, random=Random(seed), midway=midway)
+        never_synced = [path for path in losses["files"] if path in new]
+        return {**losses, "never_synced": never_synced} if never_synced else {**losses}
 
     def keep_failed_writes(self) -> None:
         """Have the next sync write the pages that failed ones have dropped."""

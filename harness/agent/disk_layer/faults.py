@@ -30,7 +30,10 @@ class Faults:
 
     sync_delay_s: float = 0.0
     sync_error: bool = False
+    write_error: bool = False
     is_full: bool = False
+    errors_left: int | None = None
+    """After this many errors, the disk works again."""
     has_misread: bool = False
     counts: Counts = field(default_factory=Counts)
 
@@ -44,4 +47,17 @@ class Faults:
         """Refuse the operation if the disk is full."""
         if self.is_full:
             self.counts.refused += 1
+            self._note_error()
             raise RefusedError(errno.ENOSPC)
+
+    def fail(self) -> int:
+        """Count a call that fails, and return its error number."""
+        self.counts.failed += 1
+        self._note_error()
+        return errno.EIO
+
+    def _note_error(self) -> None:
+        if self.errors_left is not None:
+            self.errors_left -= 1
+            if not self.errors_left:
+                self.sync_error = self.write_error = self.is_full = False

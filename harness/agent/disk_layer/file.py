@@ -91,6 +91,8 @@ class File(Inode):
         """The sequence number of a truncation to zero, until the file is closed."""
         self.flipped_bit: FlippedBit | None = None
         self.was_written = False
+        self.is_new = True
+        """Whether none of its content has ever been durable."""
 
     def read(self, offset: int, size: int) -> bytes:
         """Return the newest content."""
@@ -195,6 +197,7 @@ class File(Inode):
 
     def clear_log(self) -> None:
         """Make the newest content the durable one."""
+        self.is_new = False
         self.batches.clear()
         self.unwritten.clear()
         self.undo_size = 0

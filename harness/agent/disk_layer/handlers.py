@@ -341,10 +341,12 @@ class FileHandlers:
         offset, size, write_flags, open_flags = WRITE_IN.unpack_from(request.body)
         is_mapped = write_flags & WRITE_CACHE != 0
         # A store into a mapping succeeded long ago. To refuse it now would lose data silently.
-        if self._faults.is_full and not is_mapped and file.needs_space(offset, offset + size):
+        lacks_space = self._faults.is_full and file.needs_space(offset, offset + size)
+        if (lacks_space or self._faults.write_error) and not is_mapped:
             # The kernel has already copied the data into its cache, and newer versions leave it there after an error.
             self._cache.evict_soon(request.node_id)
             self._faults.require_space()
+            raise RefusedError(self._faults.fail())
         self._disk.write(file, offset, request.body[WRITE_IN.size : WRITE_IN.size + size], is_mapped)
         self._faults.count_write()
         if open_flags & os.O_DIRECT:

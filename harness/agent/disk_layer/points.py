@@ -2,6 +2,9 @@
 
 A point is the moment after a labelled call (`labels`) and, for a sync, also the moment before it. While a node is held,
 that call gets no answer and all later changes wait, so the crash need not be quick. To the node, the disk is just slow.
+
+A node can also be held before a call that needs space, so that an error hits exactly that call. For a crash, this is
+the same as the previous point. So it is not counted, and only a pattern that spells it out matches it: `before write`.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ MAX_POINTS = 1000
 """A program whose file names all differ has no end of points. Those beyond this number are ignored."""
 
 _KILL_POLL_S = 0.005
+_NEED_SPACE = (Opcode.WRITE, Opcode.CREATE, Opcode.FALLOCATE)
 
 
 class _Call(NamedTuple):
@@ -153,7 +157,7 @@ class CrashPoints:
         if (labelled := self._labeller.label(opcode, request)) is None:
             return handler(request)
         label, path = labelled
-        if opcode in (Opcode.FSYNC, Opcode.FSYNCDIR) and self._reach(f"before {label}", path):
+        if self._is_held_before(opcode, f"before {label}", path):
             self._postpone(handler, request)
             return None
         body = handler(request)
@@ -166,15 +170,23 @@ class CrashPoints:
         self._add_call(_Call(request.pid, reply, reply))
         return None
 
+    def _is_held_before(self, opcode: int, point: str, path: bytes) -> bool:
+        if opcode in (Opcode.FSYNC, Opcode.FSYNCDIR):
+            return self._reach(point, path)
+        is_named = self._watch is not None and f"before {OPERATIONS[opcode]}" in self._watch.pattern.pattern
+        return is_named and opcode in _NEED_SPACE and not self._is_skipping and self._hold_if_watched(point, path)
+
     def _reach(self, point: str, path: bytes) -> bool:
         """Count the point, and return whether a hold begins there."""
         if self._is_skipping or (len(self._counts) >= MAX_POINTS and point not in self._counts):
             return False
         self._counts[point] += 1
-        if (watch := self._watch) is None:
-            return False
-        self._passed[point] = None
-        if point in watch.skipped or not watch.pattern.search(point):
+        if self._watch is not None:
+            self._passed[point] = None
+        return self._hold_if_watched(point, path)
+
+    def _hold_if_watched(self, point: str, path: bytes) -> bool:
+        if (watch := self._watch) is None or point in watch.skipped or not watch.pattern.search(point):
             return False
         self._hold = _Hold(point, path, time.monotonic() + MAX_HOLD_S)
         self._has_hold.notify()

@@ -94,11 +94,10 @@ class SyncHandler:
         """Carry out the sync, and return its error number, or 0."""
         inode = sync.inode
         if self._faults.sync_error:
-            self._faults.counts.failed += 1
             # Linux would report the loss to every open description of the file, but only this one learns of it here.
             if isinstance(inode, File) and self._ids.opened[self._ids.compute_id(inode)] <= 1:
                 inode.drop_dirty_pages()
-            return errno.EIO
+            return self._faults.fail()
         self._faults.counts.synced += 1
         self._disk.sync(inode, data_only=sync.data_only)
         return 0

@@ -263,6 +263,8 @@ class Budget(_StrictModel):
 
     wall_s: Duration | None = None
     runs: PositiveCount | None = None
+    until_all_hit: StrictBool = False
+    """Stop once every cell has had all profiles of `explore`, and every crash point that its runs saw was hit."""
 
 
 class Limits(_StrictModel):
@@ -410,7 +412,8 @@ class Plan(_StrictModel):
 
     def to_record(self) -> dict[str, Any]:
         """Return the plan as a campaign stores it: with all defaults spelled out, except those of the `open_axes`."""
-        return self.model_dump(mode="json", exclude={"axes": self.open_axes})
+        unused = set() if self.budget.until_all_hit else {"until_all_hit"}  # earlier releases do not know it
+        return self.model_dump(mode="json", exclude={"axes": self.open_axes, "budget": unused})
 
     @property
     def uses_existing_hosts(self) -> bool:

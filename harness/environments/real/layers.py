@@ -123,10 +123,10 @@ class NodeLayers:
     # -- disks
 
     async def sync_baseline(self) -> None:
-        """Make everything that the nodes have written so far durable, and forget that they have read their clocks."""
+        """Forget that the nodes have read their clocks. Unless the first start is tested, make their files durable."""
         if self.has_clock:
             await gather_all(self.set_clock(node, ClockSetting()) for node in self._environment.nodes)
-        if self.has_disk:
+        if self.has_disk and self._environment.first_start_watch is None:
             await gather_all(self._call_agent(node, "sync_baseline") for node in self._environment.nodes)
 
     @property
@@ -136,7 +136,7 @@ class NodeLayers:
         return CrashPoints(lambda node, verb, arguments: self._call(node, DISK, verb, **arguments))
 
     async def prepare_first_start(self, node: Node) -> None:
-        """If the first start is watched, make the node's setup durable. Watch only the last node that is set up.
+        """If the first start is tested, make the node's setup durable. Watch only the last node that is set up.
 
         The setup commands of one node may wait for another, which must not be held meanwhile.
         """
@@ -199,7 +199,8 @@ class NodeLayers:
 
     async def _set_faults(self, node: Node, setting: DiskSetting) -> None:
         faults = {"sync_delay_ms": setting.sync_delay_ms, "sync_error": setting.sync_error, "full": setting.full}
-        await self._call(node, DISK, "set_faults", **faults)
+        errors = {"write_error": setting.write_error is True, "times": setting.times or None}
+        await self._call(node, DISK, "set_faults", **faults, **errors)
 
     async def _kill_and_damage(self, node: Node, verb: str, **arguments: object) -> None:
         await self._environment.kill(node)

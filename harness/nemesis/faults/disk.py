@@ -17,7 +17,7 @@ from splitbrain.harness.nemesis.faults.process import Killed
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
-from splitbrain.harness.nemesis.units import time_ms
+from splitbrain.harness.nemesis.units import count, time_ms
 
 _KINDS: Mapping[str, DiskSetting] = {
     "slow": DiskSetting(sync_delay_ms=200.0),
@@ -48,6 +48,10 @@ POWER_FAILURES: Final = ("lose", "torn")
 MODEL: Final = "model"
 """The option that says what a power failure may lose with the disk layer."""
 _MODELS = ("ext4", "posix")
+
+_CALL, _TIMES = ERROR_OPTIONS = "call", "times"
+"""The options that say which calls get an error, and how many. They need the disk layer."""
+_CALLS = ("sync", "write")
 
 _UNREPAIRED: Final = "writes_after_misread"
 """The key in evidence for the nodes that may have copied corrupted data, which restoring the bit does not repair."""
@@ -81,7 +85,12 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
     """Whether the power fails as the fault begins, and not as it ends. The nodes then stay down until it ends."""
 
     def describe(self) -> str:
-        return f"{self.kind} disk of {', '.join(self.nodes)}"
+        kind = f"{self.kind} (writes)" if self.setting.write_error else self.kind
+        return f"{kind} disk of {', '.join(self.nodes)}"
+
+    @property
+    def waits_for_calls(self) -> bool:
+        return self.setting.causes_errors and not self.setting.corrupt
 
     async def apply(self, cluster: Cluster) -> Mapping[Node, bool] | None:
         """Give each node's disk the setting. For `corrupt`, also kill and restart the node."""
@@ -166,7 +175,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             return self._build_corruption_evidence(observed, counts)
         if _has_layer(observed.before) and self.kind in POWER_FAILURES:
             return {"writes": counts} if counts else None  # a node that writes nothing loses power all the same
-        if self.kind == "full" and (free := self._free_bytes(observed)):
+        if self.kind == "full" and not (counts and self.setting.times) and (free := self._free_bytes(observed)):
             # A few more writes may fit into the last page of their file, so do not wait for a refusal for ever.
             waited = observed.now.time_ns - observed.before.time_ns >= _REFUSED_WRITE_TIMEOUT_NS
             is_full = not any(free.values()) and (counts or waited)
@@ -223,15 +232,15 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
 class DiskFault(NodeFault, frozen=True, kw_only=True):
     name = "disk"
     about = About(
-        does="slows or fails fsync, fills the disk, corrupts reads, or kills the node and loses its unsynced writes",
+        does="slows fsync, fails I/O, fills the disk, corrupts reads, or cuts the power to lose unsynced writes",
         requires="FUSE and seccomp, unless the service has its own file layer",
         proof="counts of delayed, failed, refused and unsynced operations; what was lost or corrupted; no free space",
         unproved_hint="the program may not have written or synced anything under node.data meanwhile",
     )
     capability = Capability.DISK
     choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
-    parameters = {"delay": time_ms("200ms")}
-    text_parameters = {MODEL: "posix"}
+    parameters = {"delay": time_ms("200ms"), _TIMES: count("1")}
+    text_parameters = {MODEL: "posix", _CALL: "write"}
     kind_by_parameter = {"delay": "slow"}
     injection = FaultyDisks
     # A node whose disk fails exits, and losing writes means killing it.
@@ -241,6 +250,8 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
     kind: str
     delay: float | None = None
     model: Literal["ext4", "posix"] = "ext4"
+    call: Literal["sync", "write"] = "sync"
+    times: float | None = None
 
     @classmethod
     def find_conflict(cls, request: Mapping[str, object]) -> str | None:
@@ -249,6 +260,10 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             return f"{MODEL} must be {' or '.join(_MODELS)}"
         if MODEL in request and not _KINDS[str(request.get("kind", "lose"))].volatile:
             return f"{MODEL} is a parameter of power failures, not of {request['kind']}"
+        if _CALL in request and (request.get("kind") != "fail" or request[_CALL] not in _CALLS):
+            return f"{_CALL} is a parameter of disk:fail, and must be {' or '.join(_CALLS)}"
+        if _TIMES in request and request.get("kind") not in ("fail", "fail-lose", "full"):
+            return f"{_TIMES} is a parameter of disk:fail, disk:fail-lose and disk:full"
         return None if request.get("kind") in POWER_FAILURES else super().find_conflict(request)
 
     @classmethod
@@ -260,14 +275,16 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
 
         A kind that stops nodes hits no more of them than it takes to lose the majority.
         """
-        setting = _KINDS[self.kind]
+        setting = DiskSetting(write_error=True) if self.call == "write" else _KINDS[self.kind]
+        if self.times is not None:
+            setting = replace(setting, times=int(self.times))
         if self.delay is not None:
             setting = replace(setting, sync_delay_ms=self.delay)
         elif self.kind in POWER_FAILURES and _has_layer(view.now):
             setting = replace(setting, sync_delay_ms=0.0)
         if self.model == "posix" and setting.volatile:
             setting = replace(setting, posix=True)
-        if self.at and self.kind == "torn":
+        if self.at and setting.torn:
             setting = replace(setting, midway=True)
         # A fault on a disk that receives no writes could not be proved. A node at a point writes, but may not answer.
         candidates = view if self.at else self._exclude_idle_disks(view.only_with_leader)
@@ -286,7 +303,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         if self.kind in POWER_FAILURES and self.target == "all":
             return view
         layered = {node: state for node in nodes if (state := nodes[node].get(DiskLayerState)).is_installed}
-        needs_syncs = _COUNTERS[self.kind] in ("delayed", "failed")
+        needs_syncs = _COUNTERS[self.kind] in ("delayed", "failed") and self.call == "sync"
         idle = [
             node for node in layered if not (layered[node].syncs if needs_syncs else nodes[node].get(DiskCounts).held)
         ]
@@ -297,7 +314,7 @@ def _has_layer(cluster: ClusterObservation) -> bool:
     return any(observation.get(DiskLayerState).is_installed for observation in cluster.nodes.values())
 
 
-def _sample_at_most(count: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:
-    """Return the nodes, or `count` of them drawn at random if there are more."""
-    selected = random.sample(nodes, count) if len(nodes) > count else nodes
+def _sample_at_most(limit: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:
+    """Return the nodes, or `limit` of them drawn at random if there are more."""
+    selected = random.sample(nodes, limit) if len(nodes) > limit else nodes
     return tuple(node for node in nodes if node in selected)

@@ -4,6 +4,8 @@ A node whose member has left or was lost loses its data. Its replacement is a ne
 spare machines, so a `swap` first removes some members. New members on those nodes then replace the same number of live
 members, in a single configuration change.
 
+As in Jepsen, a removed member may *linger*: it keeps running with its data for a while, and its clients keep asking it.
+
 An adapter with `add_member` and `remove_member` changes one member at a time, and so has no `swap`.
 """
 
@@ -11,6 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from random import Random
+from typing import Annotated
+
+from msgspec import Meta
 
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, Node
@@ -18,10 +23,16 @@ from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, nonzero_counts
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nemesis.units import time_ms
 from splitbrain.harness.nodes.location import member_node
 
+_LINGER_S = (0.5, 4.0)
+"""The range of the time for which a removed member lingers, in every other change."""
+_MAX_LINGER_S = 8.0
+"""A change is over only afterwards, and has to be within `random_schedule.MAX_EXTENSION_S`."""
 
-class ChangedMembers(Injection, frozen=True):
+
+class ChangedMembers(Injection, frozen=True, omit_defaults=True):
     """A membership change on `nodes`. Undoing it gives every node a member again.
 
     `remove` takes their members out of the cluster. `add` does the same, and then adds new members. `replace` destroys
@@ -30,6 +41,7 @@ class ChangedMembers(Injection, frozen=True):
     """
 
     kind: str
+    linger_s: Annotated[float, Meta(ge=0, le=_MAX_LINGER_S)] = 0.0
 
     @property
     def _joining(self) -> tuple[Node, ...]:
@@ -42,9 +54,10 @@ class ChangedMembers(Injection, frozen=True):
         return tuple(node for node in self.nodes if node not in self._joining)
 
     def describe(self) -> str:
+        linger = f", left running for {self.linger_s:g} s" if self.linger_s else ""
         if self.kind == "swap":
-            return f"swap {', '.join(self._leaving)} for new members at {', '.join(self._joining)}"
-        return f"{self.kind} {', '.join(self.nodes)}"
+            return f"swap {', '.join(self._leaving)} for new members at {', '.join(self._joining)}{linger}"
+        return f"{self.kind} {', '.join(self.nodes)}{linger}"
 
     async def apply(self, cluster: Cluster) -> None:
         """Start the change in the background. Raises `NoTargetError` if too few other nodes would be left."""
@@ -54,6 +67,7 @@ class ChangedMembers(Injection, frozen=True):
             raise NoTargetError("the adapter changes one member at a time")
         if len(others) < needed:
             raise NoTargetError(f"{self.kind}: too few of {len(cluster.environment.nodes)} nodes would be left")
+        cluster.members.linger_s = self.linger_s
         if self.kind == "remove":
             cluster.members.change(others)
         elif self.kind == "add":
@@ -149,6 +163,7 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
         "kind": {"remove": 1, "add": 1, "replace": 2, "swap": 2},
         "target": {"one": 3, "leader": 3, "former-leader": 1, "behind": 1},
     }
+    parameters = {"linger": time_ms("2s", maximum=_MAX_LINGER_S * 1000)}
     injection = ChangedMembers
     seen_in_status = True
     holds_nodes = loses_data = True
@@ -157,6 +172,12 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
     pace = (0.5, 1.0)
 
     kind: str
+    linger: float | None = None
+
+    @classmethod
+    def find_conflict(cls, request: Mapping[str, object]) -> str | None:
+        is_destroyed = request.get("linger") and request.get("kind", "replace") == "replace"
+        return "linger needs the kind remove, add or swap, as in membership:remove:linger=2s" if is_destroyed else None
 
     def resolve(self, view: ClusterView, random: Random) -> ChangedMembers:
         """Choose the targets. A `swap` adds random nodes to make one or two pairs, or raises `NoTargetError`."""
@@ -167,4 +188,10 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
                 raise NoTargetError("swap: needs three nodes, two of them up")
             nodes = (nodes[0], *random.sample(view.without(nodes[:1]).up, 2 * count - 1))
         is_single = view.now.members is not None and not view.named  # two nodes may claim to lead
-        return ChangedMembers(nodes[:1] if is_single else nodes, self.kind)
+        return ChangedMembers(nodes[:1] if is_single else nodes, self.kind, self._choose_linger_s(view, random))
+
+    def _choose_linger_s(self, view: ClusterView, random: Random) -> float:
+        if self.linger is not None:
+            return self.linger / 1000
+        is_lingering = view.may_linger and self.kind != "replace" and random.random() < 1 / 2
+        return round(random.uniform(*_LINGER_S), 1) if is_lingering else 0.0

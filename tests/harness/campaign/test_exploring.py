@@ -4,11 +4,14 @@ from random import Random
 
 import pytest
 
+from splitbrain.harness.campaign.coverage import PointProgress
 from splitbrain.harness.campaign.create import create_campaign
 from splitbrain.harness.campaign.gate.decision import evaluate_gate
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_seeds
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import Gate
+from splitbrain.harness.checks.exercised import PointRow, list_warnings
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import Rows, save_rows
@@ -51,6 +54,26 @@ def test_the_load_is_left_to_the_profile_unless_the_user_gave_it(axes, settings,
 def test_fresh_seeds_are_consecutive_so_that_they_cover_all_profiles():
     seeds = expand_seeds(load_plan(None, {"axes": {"nemesis": "explore"}, "seeds": {"fresh": 10}}), Random(1))
     assert seeds == list(range(seeds[0], seeds[0] + 10))
+
+
+def test_a_campaign_has_hit_all_points_only_after_a_run_of_each_profile():
+    cell = Cell(env="local", nodes=1, nemesis="explore:points-service:points-recovery")
+    make, progress, states = Rows(), PointProgress([cell]), []
+    for points in ({"a": (5, 1)}, {"a": (5, 0), "b": (1, 0)}, {"b": (1, 1)}):
+        progress.add(make(cell=cell, points=points))
+        states.append((progress.left, progress.is_complete))
+    assert states == [(0, False), (1, False), (0, True)]
+
+
+def test_a_campaign_without_crash_points_cannot_run_until_all_are_hit(tmp_path):
+    plan = load_plan(None, {"axes": {"nemesis": "explore"}, "seeds": {"count": 1}, "budget": {"until_all_hit": True}})
+    with pytest.raises(UsageError, match="--until-all-hit"):
+        create_campaign(tmp_path, plan)
+
+
+@pytest.mark.parametrize(("point", "warns"), [("after truncate wal (sync)", False), ("after write wal (sync)", True)])
+def test_a_truncation_may_be_a_compaction(point, warns):
+    assert ("files" in list_warnings(False, True, [PointRow(point, 1)])) == warns
 
 
 def test_only_the_newest_failure_of_each_signature_is_run_again(tmp_path):

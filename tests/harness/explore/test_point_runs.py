@@ -84,6 +84,7 @@ def test_a_trigger_injects_its_fault_at_the_point(run, bug, fault, verdict):
         ("epoch", "service"),
         ("recovery", "recovery"),
         ("identity", "first-start"),
+        *((bug, "errors") for bug in ("fsync", "write", "full", "snapshot")),
     ],
 )
 def test_exploration_finds_each_bug(run, bug, profile):
@@ -93,10 +94,53 @@ def test_exploration_finds_each_bug(run, bug, profile):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 7))
+@pytest.mark.parametrize("seed", range(1, 8))
 def test_the_correct_store_is_valid_in_every_profile(run, seed):
     results = run("none", "explore", 6, seed)
     assert results["verdict"] == "valid", results["reason"]
+
+
+def test_a_file_that_the_first_start_never_synced_is_lost_and_named(run, splitbrain):
+    results = run("unsynced", "explore:points-first-start")
+    (loss,) = results["faults"][0]["evidence"]["lost"].values()
+    assert (results["verdict"], loss["never_synced"], results["profile"]) == (
+        "invalid",
+        ["identity"],
+        "points-first-start",
+    )
+    assert "identity" in results["reason"].rpartition("never synced")[2]
+    assert "setup" not in loss["files"]
+    assert splitbrain("replay", results["run"])["verdict"] == "invalid"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("faults", ["explore:power", ["wait up to 5s for an update", "start disk:lose on all"]])
+def test_elsewhere_the_files_of_the_first_start_are_durable(run, faults):
+    assert run("unsynced", faults)["verdict"] == "valid"
+
+
+@pytest.mark.parametrize(
+    ("bug", "point", "fault", "counter"),
+    [
+        ("snapshot", "before write snapshot", "disk:fail:call=write:times=1", "failed"),
+        pytest.param("none", "before create snapshot", "disk:full:times=1", "refused", marks=pytest.mark.slow),
+        pytest.param("none", "before sync snapshot", "disk:fail-lose:times=1", "failed", marks=pytest.mark.slow),
+    ],
+)
+def test_an_error_hits_exactly_the_call_at_which_the_node_is_held(run, bug, point, fault, counter):
+    steps = ["wait up to 5s for an update", f"wait up to 20s for any to reach /{point}/", f"start {fault} on source"]
+    steps += [] if bug == "none" else ["wait up to 5s for any to reach /unlink snapshot|unlink log/"]
+    results = run(bug, steps)
+    assert results["verdict"] == ("valid" if bug == "none" else "invalid"), results["reason"]
+    assert results["faults"][0]["evidence"][counter] == {"n1": 1}
+
+
+@pytest.mark.slow
+def test_a_campaign_can_end_once_every_point_was_hit(splitbrain):
+    options = "--env local --nodes 1 --nemesis explore:points-recovery,-disk --tuning entries=100000 --time-limit 4"
+    summary = splitbrain("campaign", *options.split(), "--seeds", 20, "--until-all-hit")
+    (coverage,) = summary["coverage"].values()
+    assert (summary["verdict"], coverage["points_left"], len(summary["runs"]) < 20) == ("valid", 0, True)
 
 
 @pytest.mark.slow

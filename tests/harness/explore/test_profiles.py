@@ -17,6 +17,7 @@ from splitbrain.harness.replay.artefact import build_artefact
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.test import Test
+from splitbrain.harness.testing.run import run_case
 from splitbrain.harness.validation import validate_test
 from support.local_commands import run_command
 
@@ -41,7 +42,8 @@ def test_consecutive_seeds_cover_all_profiles(first):
     [
         ({"nodes": 1}, {"elections", "nested", "points-rejoin", "points-majority"}),
         ({"system": "postgresql"}, {"elections", "points-majority"}),
-        ({"system": "nats"}, {"power"}),
+        ({"system": "nats"}, {"power", "points-errors"}),
+        ({"nemesis": "explore,-disk"}, {"power", "points-errors"}),
         ({"system": "redis", "tuning": "failover=sentinel"}, set()),
         ({"system": "raft", "env": "sim"}, set(POINT_PROFILES)),
         ({"nemesis": "explore,-kill"}, {"power", "nested", *POINT_PROFILES}),
@@ -99,6 +101,41 @@ def test_stress_settings_and_the_defaults_are_both_drawn_and_the_user_wins():
     assert {test.settings()["snapshots"] for test in tests} == {"rare"}
 
 
+def test_every_sweep_has_the_stress_settings_unless_the_user_says_otherwise():
+    for tuning, expected in ((None, "frequent"), ("snapshots=rare", "rare")):
+        tests = [explore(seed, "explore:points", tuning=tuning) for seed in range(30)]
+        assert {test.settings()["snapshots"] for test in tests} == {expected}
+
+
+def test_a_rotation_begins_with_crashes_and_shortens_only_the_profiles_that_were_not_named():
+    tests = [explore(seed, time_limit=30.0) for seed in range(1, len(PROFILES) + 1)]
+    assert {test.profile for test in tests[:5]} <= {"power", *POINT_PROFILES}
+    assert {test.profile: test.time_limit_s for test in tests if test.time_limit_s != 30} == {"load": 15, "mix": 15}
+    assert {test.as_requested.time_limit_s for test in tests} == {30}
+    assert explore(nemesis="explore:load", time_limit=30.0).time_limit_s == 30
+
+
+def test_nested_varies_the_number_of_clients_unless_the_user_gave_it():
+    loads = {(test.concurrency, test.rate) for seed in range(30) for test in [explore(seed, "explore:nested")]}
+    assert loads == {(6, 200), (20, 667), (40, 1333)}
+    assert {explore(seed, "explore:nested", concurrency=4).concurrency for seed in range(10)} == {4}
+
+
+def test_nested_holds_a_node_for_seconds_after_the_restart_of_another():
+    run = simulate(seed=1, nemesis="explore:nested", time_limit=40, rate=10, concurrency=3, nodes=3)
+    run.assert_valid()
+    holds, crashes = run.results.faults[::2], run.results.faults[1::2]
+    margins = [hold.end - crash.end for hold, crash in zip(holds, crashes, strict=True)]
+    assert min(margins) < 1 < 3 < max(margins)
+
+
+def test_a_test_of_an_earlier_release_keeps_its_episodes(tmp_path):
+    test = explore(nemesis="explore:nested", system="raft", env="sim", time_limit=10.0, rate=10.0)
+    for revision, first_step in ((2, "wait up to 60s for an update"), (msgspec.UNSET, "wait 500ms")):
+        rounds = run_case(msgspec.structs.replace(test, revision=revision), tmp_path / str(revision)).results.rounds
+        assert {played.steps[0] for played in rounds} == {first_step}
+
+
 def test_options_of_the_user_win_even_at_their_default():
     load = explore(nemesis="explore:load", given=("rate", "concurrency"))
     assert (load.rate, load.concurrency) == (200, 6)
@@ -107,7 +144,7 @@ def test_options_of_the_user_win_even_at_their_default():
     assert explore(nemesis="explore:nested", operation_timeout=1.0).operation_timeout_s == 1
 
 
-@pytest.mark.parametrize("seed", range(1, 11))
+@pytest.mark.parametrize("seed", range(1, len(PROFILES) + 1))
 @pytest.mark.parametrize(
     "options",
     [
@@ -141,6 +178,12 @@ def test_the_command_and_the_stored_test_give_the_same_test(seed, options):
         ("kill:at=a,pause:at=b", "at="),
         ("kill:at=a:on=b", "at="),
         ("kill:at=/(/", "at="),
+        ("disk:lose:call=write", "call"),
+        ("disk:fail:call=read", "call"),
+        ("disk:slow:times=1", "times"),
+        ("disk:fail:times=1.5", "1.5"),
+        ("membership:replace:linger=1s", "linger"),
+        ("membership:remove:linger=1h", "1h"),
         ("kill:leader:lasting:at=a", "at="),
     ],
 )
@@ -149,9 +192,18 @@ def test_bad_input_is_named(nemesis, named):
         explore(nemesis=nemesis)
 
 
-def test_the_simulator_refuses_crash_points():
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"nemesis": "kill:at=rename"},
+        {"nemesis": "disk:fail:call=write"},
+        {"scenario": ["start disk:full:times=1", "stop disk", "start disk:full"]},
+        {"scenario": ["wait up to 1s for the first update", "start disk:lose on all"]},
+    ],
+)
+def test_the_simulator_refuses_what_needs_the_disk_layer(options):
     with pytest.raises(UsageError, match="--env"):
-        simulate(seed=1, nemesis="kill:at=rename")
+        simulate(seed=1, **options)
 
 
 @pytest.mark.parametrize("profile", ["elections", "power", "nested", "mix"])

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.environments.points import format_exact_pattern
 from splitbrain.harness.explore.memory import DIRECTORY, Memory, merge_sweeps, name_subject, read_sweeps
-from splitbrain.harness.explore.sweep import CRASHES, Failure, Sweep
+from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, Failure, Sweep
 
 POINTS = [
     *("after write log (sync)", "before sync log (write)", "after sync log (write)", "after create a.tmp"),
@@ -24,7 +24,7 @@ def play(sweep, episodes, points=POINTS, crashes=CRASHES, fails=lambda point, cr
         aim = sweep.choose("p", "p", crashes, random)
         reached = [point for point in points if point not in aim.skipped and re.search(aim.pattern, point)]
         if not reached:
-            sweep.note_miss("p", points)
+            sweep.note_miss("p", points, aim)
             continue
         point = reached[0]
         sweep.note_hit("p", "p", point, aim.crash, points[: points.index(point) + 1])
@@ -51,6 +51,40 @@ def test_every_point_is_tried_with_every_crash_in_the_end():
 def test_a_point_that_is_no_longer_reached_costs_one_episode():
     play(sweep := Sweep(), 3)
     assert len(play(sweep, 20, POINTS[:2])) == 19
+
+
+def test_no_episode_waits_for_a_kind_of_point_that_earlier_runs_never_saw():
+    (sweep := Sweep()).note_seen(POINTS[:3])
+    assert len(play(sweep, 1, POINTS[:3])) == 1
+    assert not play(Sweep(), 1, POINTS[:3])
+
+
+def test_a_point_that_another_run_saw_is_looked_for_once():
+    play(sweep := Sweep(), 20)
+    sweep.note_seen([*POINTS, "after unlink rare", "after unlink elsewhere"])
+    assert play(sweep, 1, [*POINTS, "after unlink rare"]) == [("after unlink rare", "kill")]
+    assert len(play(sweep, 20)) == 19
+
+
+def test_every_call_gets_each_error_that_it_can_have():
+    (sweep := Sweep()).note_miss("p", POINTS)
+    calls = ["before write log (sync)", "before sync log (write)", "before create a.tmp", "before syncdir . (rename a)"]
+    hits, random = set(), Random(1)
+    for _ in range(20):
+        aim = sweep.choose("errors", "p", [*ERRORS], random)
+        point = next(filter(aim.matches, calls))
+        sweep.note_hit("errors", "p", point, aim.crash, ())
+        hits.add((point, aim.crash))
+    assert hits == {(call, kind) for call in calls for kind in ERRORS if call.split()[1] in ERRORS[kind].calls}
+
+
+def test_the_power_failure_after_the_first_updates_alternates_until_it_fails():
+    sweep, kinds = Sweep(), []
+    for _ in range(3):
+        kinds.append(sweep.choose_power_failure("p", CRASHES[1:], Random(1)).crash)
+        sweep.note_hit("p", "p", FIRST_UPDATES, kinds[-1], ())
+    sweep.note_outcome(Failure("p", FIRST_UPDATES, "lose", 1, 1), has_failed=True)
+    assert (kinds, sweep.choose_power_failure("p", CRASHES[1:], Random(1))) == (["lose", "torn", "lose"], None)
 
 
 def test_a_known_failure_is_rare_but_not_forgotten():
