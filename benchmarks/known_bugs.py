@@ -1,4 +1,4 @@
-"""How long one command takes to find twelve known bugs in real databases, without being told where they are.
+"""How long one command takes to find eighteen known bugs in real databases, without being told where they are.
 
     python benchmarks/known_bugs.py [--system mysql --system nats] [--nemesis all] [--minutes 15] [--jobs 2]
                                     [--first-seed 1] [--cache DIR] [--store DIR] [--json]
@@ -6,7 +6,7 @@
 Runs the same campaign on each system, apart from its workload and number of nodes, until its bugs are found or the
 time is up. A bug counts only if a run's logs or anomalies identify it; all other signatures are listed.
 
-Needs Debian 12 after `make test-setup`, and `micromamba`, which installs the other versions from conda-forge.
+Needs Debian 12 after `make test-setup`, and `micromamba`. Other versions come from conda-forge, PyPI and Debian.
 
 As a control, `splitbrain campaign --env local --nodes 3 --nemesis explore --seeds 1..30` should be valid for the
 built-in Raft, PostgreSQL 15 and Redis 7.
@@ -26,6 +26,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from itertools import combinations
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -48,6 +49,8 @@ class Run:
         results = json.loads((directory / "results.json").read_bytes())
         self.directory, self.faults = directory, results["faults"]
         self.last_point = next((row["point"]["name"] for row in reversed(self.faults) if "point" in row), "")
+        losses = (row["evidence"]["lost"] for row in reversed(self.faults) if "lost" in (row.get("evidence") or {}))
+        self.last_losses = [*next(losses, {}).values()]
         self.logs = [log.read_text(errors="replace") for log in directory.glob("n*/node.log")]
         self.violations = [
             (name, failure["violation"])
@@ -121,6 +124,30 @@ def is_uncommitted_answer(run: Run, violation: Violation) -> bool:
     )
 
 
+def is_loss_at(point: str, fault: str) -> Callable[[Run, Violation], bool]:
+    """Return a test of whether the run's last fault was this one at that point, which lost an element of a queue."""
+
+    def shows(run: Run, violation: Violation) -> bool:
+        return (
+            run.last_point.startswith(point)
+            and run.faults[-1]["asked"].startswith(fault)
+            and "lost" in violation["rule"]
+        )
+
+    return shows
+
+
+def is_first_start_loss(run: Run, violation: Violation) -> bool:
+    return violation["rule"] in LOSSES and any("db" in loss.get("never_synced", ()) for loss in run.last_losses)
+
+
+def is_first_commit_loss(run: Run, violation: Violation) -> bool:
+    """Return whether a power failure without any I/O error took an acknowledged commit from the log alone."""
+    has_errors = any(row["asked"].startswith(("disk:fail", "disk:full")) for row in run.faults)
+    is_log_loss = any([*loss["files"]] == ["db-wal"] for loss in run.last_losses)
+    return violation["rule"] in LOSSES and is_log_loss and not has_errors
+
+
 @dataclass(frozen=True)
 class Bug:
     """A bug shows either as a violation in the history, or as a node that fails and whose `log` matches a pattern."""
@@ -138,7 +165,7 @@ class Bug:
 
 @dataclass(frozen=True)
 class Target:
-    """A system in one version, which the command `probe` prints. `conda` is its package, unless it is installed."""
+    """A system in one version, which the command `probe` prints. Unless it is installed, `package` is `SOURCE:NAME`."""
 
     system: str
     version: str
@@ -146,7 +173,8 @@ class Target:
     nodes: int
     workload: str
     bugs: Sequence[Bug]
-    conda: str = ""
+    package: str = ""
+    tuning: str = ""
 
 
 BUGS = {
@@ -164,8 +192,18 @@ BUGS = {
         Bug(10, "no service with a log without members", log=r"at commit index 0\n(?!.*ready to serve).*publish error"),
         Bug(11, "a restart loses acknowledged entries", is_journal_loss),
         Bug(12, "uncommitted entries are applied", is_uncommitted_answer),
+        Bug(13, "compaction deletes a job", is_loss_at("after unlink binlog", "kill")),
+        Bug(14, "a failed fsync is ignored (#477)", is_loss_at("before sync binlog", "disk:fail")),
+        Bug(15, "no start without the shadow file", log=r"Cannot open file \S*db\.shadow"),
+        Bug(16, "the first commit is not synced (#8172)", is_first_commit_loss),
+        Bug(17, "an early power failure empties the database (#8103)", is_first_start_loss),
+        Bug(18, "no start with an empty node-id (#3489)", log=r"uuid string is wrong length"),
     )
 }
+
+
+def probe_python(package: str) -> list[str]:
+    return [sys.executable, "-c", f"from importlib.metadata import version; print(version({package!r}))"]
 
 
 def pick(*numbers: int) -> list[Bug]:
@@ -173,30 +211,57 @@ def pick(*numbers: int) -> list[Bug]:
 
 
 MYSQL, PYSYNCOBJ = str(EXAMPLES / "mysql/mysql.py"), str(EXAMPLES / "pysyncobj/pysyncobj_register.py")
-PYSYNCOBJ_PROBE = [sys.executable, "-c", "from importlib.metadata import version; print(version('pysyncobj'))"]
+EMBEDDED = str(EXAMPLES / "embedded/embedded.py")
+BEANSTALK, CONSUL = (
+    str(Path(__file__).resolve().parent / f"adapters/{name}.py") for name in ("beanstalk", "consul_kv")
+)
 TARGETS = {
-    "etcd-3.4.16": Target("etcd", "3.4.16", ["etcd", "--version"], 1, "cas-register", pick(1), "etcd"),
-    "postgresql": Target("postgresql", "12.3", ["postgres", "--version"], 1, "list-append", pick(2), "postgresql"),
-    "mysql": Target(MYSQL, "8.0.33", ["mysqld", "--version"], 1, "list-append", pick(3), "mysql-server"),
+    "etcd-3.4.16": Target("etcd", "3.4.16", ["etcd", "--version"], 1, "cas-register", pick(1), "conda:etcd"),
+    "postgresql": Target(
+        "postgresql", "12.3", ["postgres", "--version"], 1, "list-append", pick(2), "conda:postgresql"
+    ),
+    "mysql": Target(MYSQL, "8.0.33", ["mysqld", "--version"], 1, "list-append", pick(3), "conda:mysql-server"),
     # With compare-and-set alone, bug 4 would hide bug 5.
     "nats": Target("nats", "2.9.10", ["nats-server", "--version"], 3, "cas-register,register", pick(4, 5)),
     "zookeeper": Target("zookeeper", "3.8.0", ["dpkg-query", "-W", "zookeeper"], 3, "cas-register", pick(6, 7, 8)),
     "etcd-3.4.23": Target("etcd", "3.4.23", ["etcd", "--version"], 1, "cas-register", pick(9, 10)),
-    "pysyncobj": Target(PYSYNCOBJ, "0.3.17", PYSYNCOBJ_PROBE, 3, "register", pick(11, 12)),
+    "pysyncobj": Target(PYSYNCOBJ, "0.3.17", probe_python("pysyncobj"), 3, "register", pick(11, 12)),
+    "beanstalkd": Target(
+        BEANSTALK, "1.12", ["beanstalkd", "-v"], 1, "at-least-once-queue", pick(13, 14), "apt:beanstalkd"
+    ),
+    "kuzu": Target(EMBEDDED, "0.11.3", probe_python("kuzu"), 1, "register", pick(15), "pip:kuzu", "engine=kuzu"),
+    "turso": Target(
+        EMBEDDED, "0.7.0", probe_python("pyturso"), 1, "register", pick(16, 17), "pip:pyturso", "engine=turso"
+    ),
+    "consul": Target(CONSUL, "1.7.3", ["consul", "version"], 3, "register", pick(18), "conda:consul"),
 }
 
 
+def fetch(source: str, name: str, version: str, prefix: Path) -> None:
+    """Put a package under the prefix. Installing Debian's would start a service."""
+    run = partial(subprocess.run, stdout=sys.stderr, check=True)
+    if source == "conda":
+        run(["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", f"{name}={version}"])
+    elif source == "pip":
+        run([sys.executable, "-m", "pip", "install", "-q", "--target", prefix, f"{name}=={version}"])
+    else:
+        with TemporaryDirectory() as scratch:
+            run(["apt-get", "download", "-qq", name], cwd=scratch)
+            run(["dpkg", "-x", *Path(scratch).glob("*.deb"), prefix])
+
+
 def install(target: Target, cache: Path) -> dict[str, str]:
-    """Return the environment variables with which the target's version is first on PATH. Exits if it is missing."""
-    variables = {**os.environ, "ETCD_UNSUPPORTED_ARCH": "arm64"}
-    hint = "install micromamba" if target.conda else "run `make test-setup` as root on Debian 12"
+    """Return the environment variables with which the target's version is found first. Exits if it is missing."""
+    variables, (source, _, name) = {**os.environ, "ETCD_UNSUPPORTED_ARCH": "arm64"}, target.package.partition(":")
+    hint = "install micromamba" if source == "conda" else "run `make test-setup` as root on Debian 12"
     try:
-        if target.conda:
-            prefix = cache.resolve() / f"{target.conda}-{target.version}"
-            variables["PATH"] = f"{prefix}/bin:{variables['PATH']}"
-            if not (prefix / "bin" / target.probe[0]).exists():
-                create = ["micromamba", "create", "-qy", "-p", str(prefix), "-c", "conda-forge"]
-                subprocess.run([*create, f"{target.conda}={target.version}"], stdout=sys.stderr, check=True)
+        if source:
+            prefix = cache.resolve() / f"{name}-{target.version}"
+            variables["PATH"] = f"{prefix}/bin:{prefix}/usr/bin:{variables['PATH']}"
+            variables |= {"PYTHONPATH": str(prefix)} if source == "pip" else {}
+            if not prefix.exists():
+                cache.mkdir(parents=True, exist_ok=True)
+                fetch(source, name, target.version, prefix)
         printed = subprocess.check_output(target.probe, env=variables, text=True)
     except (OSError, subprocess.CalledProcessError) as error:
         sys.exit(f"{target.system} {target.version} is missing ({error}): {hint}")
@@ -237,7 +302,13 @@ def run_campaign(target: Target, variables: Mapping[str, str], store: Path, give
     command = [sys.executable, "-m", "splitbrain", "campaign", "--system", target.system, "--env", "local"]
     command += ["--nemesis", given.nemesis, "--jobs", str(given.jobs)]
     command += ["--seeds", f"{given.first_seed}..{given.first_seed + 999}", "--nodes", str(target.nodes)]
-    command += ["--workload", target.workload, "--store", str(store)]
+    command += [
+        "--workload",
+        target.workload,
+        "--store",
+        str(store),
+        *(["--tuning", target.tuning] if target.tuning else []),
+    ]
     findings, seen, began = Findings(), set[Path](), time.monotonic()
     store.mkdir(parents=True)
     with (store / "output.txt").open("w") as output:

@@ -31,6 +31,30 @@ NO_MEMBERS = "restarting member 8e in cluster cd at commit index 0\npublish erro
 def test_a_violation_is_a_known_bug_or_another_signature(
     tmp_path, monkeypatch, target, check, rule, fault, log, numbers
 ):
+    faults = [{"fault": fault[0], "begin": fault[1], "end": fault[1] + 1}]
+    assert find_bugs(tmp_path, monkeypatch, target, check, rule, faults, log) == (numbers, 0 if numbers else 1)
+
+
+@pytest.mark.parametrize(
+    ("target", "asked", "point", "loss", "numbers"),
+    [
+        ("beanstalkd", "kill", "after unlink binlog.#", {}, [13]),
+        ("beanstalkd", "disk:torn", "after unlink binlog.#", {}, []),
+        ("beanstalkd", "disk:fail-lose", "before sync binlog.# (write)", {}, [14]),
+        ("turso", "disk:lose", "", {"files": {"db-wal": 1}}, [16]),
+        ("turso", "disk:fail-lose", "", {"files": {"db-wal": 1}}, []),
+        ("turso", "disk:lose", "", {"files": {"db": 1, "db-wal": 1}, "never_synced": ["db"]}, [17]),
+    ],
+)
+def test_a_loss_is_identified_by_its_fault_its_point_and_its_files(
+    tmp_path, monkeypatch, target, asked, point, loss, numbers
+):
+    fault = {"asked": asked, "point": {"name": point}, "evidence": {"lost": {"n1": loss}}}
+    assert find_bugs(tmp_path, monkeypatch, target, "linearizable", "lost write", [fault], "")[0] == numbers
+
+
+def find_bugs(tmp_path, monkeypatch, target, check, rule, faults, log):
+    """Return the numbers of the bugs that such a run shows, and how many other signatures it has."""
     monkeypatch.syspath_prepend(ROOT / "benchmarks")
     known_bugs = import_module("known_bugs")
     write = {"f": "write", "status": "ok", "call_time": 20e9, "return_time": 20.1e9}
@@ -38,7 +62,7 @@ def test_a_violation_is_a_known_bug_or_another_signature(
     violation = {"rule": rule, "window": [write, read], "blocked": read}
     results = {
         "checks": {check: {"verdict": "invalid", "violation": violation, "others": []}},
-        "faults": [{"fault": fault[0], "begin": fault[1], "end": fault[1] + 1}],
+        "faults": faults,
     }
     (tmp_path / "results.json").write_text(json.dumps(results))
     (tmp_path / "row.json").write_text('{"verdict": "invalid"}')
@@ -46,4 +70,4 @@ def test_a_violation_is_a_known_bug_or_another_signature(
     (tmp_path / "n1" / "node.log").write_text(log)
     findings = known_bugs.Findings()
     findings.add_run(tmp_path, known_bugs.TARGETS[target].bugs)
-    assert (list(findings.bugs), len(findings.others)) == (numbers, 0 if numbers else 1)
+    return list(findings.bugs), len(findings.others)
