@@ -32,7 +32,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from splitbrain.harness.campaign.coverage import list_profiles
 from splitbrain.harness.signature import Signature
+from splitbrain.harness.stored_runs.jobs import Cell
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples"
 CRASHES, CUTS = ("kill", "restart", "disk"), ("partition", "pause")
@@ -301,7 +303,9 @@ def run_campaign(target: Target, variables: Mapping[str, str], store: Path, give
     """Watch a campaign until it has found the target's bugs or the time is up. Runs that end later do not count."""
     command = [sys.executable, "-m", "splitbrain", "campaign", "--system", target.system, "--env", "local"]
     command += ["--nemesis", given.nemesis, "--jobs", str(given.jobs)]
-    command += ["--seeds", f"{given.first_seed}..{given.first_seed + 999}", "--nodes", str(target.nodes)]
+    profiles = list_profiles(Cell(env="local", system=target.system, nodes=target.nodes, nemesis=given.nemesis))
+    first_seed = given.first_seed + (1 - given.first_seed) % len(profiles)
+    command += ["--seeds", f"{first_seed}..{first_seed + 999}", "--nodes", str(target.nodes)]
     command += [
         "--workload",
         target.workload,
@@ -352,7 +356,7 @@ def main() -> None:
     parser.add_argument("--nemesis", default="explore")
     parser.add_argument("--minutes", type=float, default=15, help="for each system")
     parser.add_argument("--jobs", type=int, default=2, help="runs at the same time")
-    parser.add_argument("--first-seed", type=int, default=1)
+    parser.add_argument("--first-seed", type=int, default=1, help="raised to the next that begins a rotation")
     parser.add_argument("--cache", type=Path, default=Path("build/known-bugs"), help="where versions are installed")
     parser.add_argument("--store", type=Path, help="where to keep the runs; by default they are deleted")
     parser.add_argument("--json", action="store_true")

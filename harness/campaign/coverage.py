@@ -15,6 +15,9 @@ from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.untrusted import MAX_INTEGER, Count
 
+_IDLE_ROTATIONS = 3
+"""Some points occur only after a rare crash, and no episode can be expected to hit them."""
+
 _MAX_POINTS = 2000
 """Per system, so that `summary.json` stays readable even if file names keep producing new points."""
 
@@ -77,21 +80,29 @@ class PointProgress:
 
     def __init__(self, cells: Iterable[Cell]) -> None:
         self._missing_runs = Counter({cell: len(list_profiles(cell)) for cell in cells})
-        self._is_hit: dict[tuple[str, str], bool] = {}
+        self._rotation = self._missing_runs.total()
+        self._seen, self._hit = set[tuple[str, str]](), set[tuple[str, str]]()
+        self._idle_runs = 0
 
     def add(self, row: Row) -> None:
+        points = {(row.cell.system, point): hits for point, (_, hits) in (row.points or {}).items()}
+        hit = {point for point, hits in points.items() if hits}
         self._missing_runs[row.cell] -= 1
-        for point, (_, hits) in (row.points or {}).items():
-            self._is_hit[row.cell.system, point] = bool(hits) or self._is_hit.get((row.cell.system, point), False)
+        self._idle_runs = self._idle_runs + 1 if hit <= self._hit else 0
+        self._seen |= points.keys()
+        self._hit |= hit
 
     @property
     def left(self) -> int:
-        return sum(not is_hit for is_hit in self._is_hit.values())
+        return len(self._seen - self._hit)
 
-    @property
-    def is_complete(self) -> bool:
-        """Whether none is left, although each profile has had a run in which to show its points."""
-        return bool(self._is_hit) and not self.left and not +self._missing_runs
+    def describe_end(self) -> str | None:
+        """Return why no more runs are needed, if so. Each profile must have had a run in which to show its points."""
+        if self._seen and not self.left and not +self._missing_runs:
+            return "every crash point that was seen has been hit"
+        if self._idle_runs >= _IDLE_ROTATIONS * self._rotation:
+            return f"giving up on {self.left} crash points: the last {self._idle_runs} runs have hit no new one"
+        return None
 
 
 def sum_points(rows: Iterable[Row]) -> list[PointRow] | None:

@@ -41,7 +41,7 @@ def name_point(checks: Mapping[str, Check], faults: Sequence[FaultRow], rounds: 
     begin_s = rounds[-2].end if len(rounds) > 1 else 0
     if (row := next((row for row in reversed(faults) if row.point and row.begin >= begin_s), None)) is None:
         return dict(checks)
-    point = row.point
+    point, fault = row.point, row.asked.partition(f":{AT}=")[0]
     assert point
 
     def locate(violation: AnyViolation) -> AnyViolation:
@@ -49,7 +49,7 @@ def name_point(checks: Mapping[str, Check], faults: Sequence[FaultRow], rounds: 
         return replace(violation, shape=point.name) if is_vague else violation
 
     def amend(name: str, check: Check) -> Check:
-        check = replace(check, reason=f"{check.reason.rstrip('.')}. The last crash point was {point}.")
+        check = replace(check, reason=f"{check.reason.rstrip('.')}. The last crash point was {point}, with {fault}.")
         if name not in ("recovery", "exits") or check.violation is None:
             return check
         others = [replace(other, violation=locate(other.violation)) for other in check.others]

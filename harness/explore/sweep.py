@@ -9,6 +9,7 @@ that fails.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from random import Random
 from typing import Annotated, Final, Literal, NamedTuple
@@ -40,10 +41,10 @@ _SYNCS, _NEED_SPACE = ("sync", "syncdir"), ("write", "create", "allocate")
 ERRORS: Final[Mapping[Crash, Error]] = {
     "failed-syncs": Error("disk:fail-lose", _SYNCS, 0),
     "failed-writes": Error("disk:fail:call=write", ("write",), 0),
-    "full-disk": Error("disk:full", _NEED_SPACE, 1),
-    "failed-sync": Error("disk:fail-lose:times=1", _SYNCS, 2),
-    "failed-write": Error("disk:fail:call=write:times=1", ("write",), 2),
-    "refused-write": Error("disk:full:times=1", _NEED_SPACE, 2),
+    "full-disk": Error("disk:full", _NEED_SPACE, 0),
+    "failed-sync": Error("disk:fail-lose:times=1", _SYNCS, 1),
+    "failed-write": Error("disk:fail:call=write:times=1", ("write",), 1),
+    "refused-write": Error("disk:full:times=1", _NEED_SPACE, 1),
 }
 """A lasting error is the surest to expose a program that ignores it. After a single one, the program can carry on."""
 
@@ -59,7 +60,7 @@ _RANKS: Mapping[Crash, Sequence[str]] = {
 _LAST_RANK = 3
 
 _Cost = tuple[bool, int]
-"""Whether the profile has tried the point in any way, and a number that grows with each try of this crash."""
+"""Whether the profile has tried the point with any crash or this error, and a number that grows with each try."""
 
 _REPEAT_COST = 1
 """A point that only other profiles have hit loses a rank."""
@@ -172,7 +173,9 @@ class Sweep(Struct):
     def _guess(self, profile: str, crashes: Sequence[Crash], random: Random, has_looked: bool) -> Aim:
         """Aim at the best kind of point, but not at one that earlier runs never saw or that an episode has missed."""
         ranks = [(_rank(point, crash), crash) for crash in crashes for point in _list_targets(self.seen, crash)]
-        rank, crash = min(ranks, key=lambda pair: pair[0], default=(0, crashes[0]))
+        ranks = ranks or [(ERRORS[crash].rank if crash in ERRORS else 0, crash) for crash in crashes]
+        errors = Counter(crash for hits in self.hits.get(profile, {}).values() for crash in hits if crash in ERRORS)
+        rank, crash = min(ranks, key=lambda pair: (pair[0], errors[pair[1]]))
         cost = (False, _LAST_RANK if has_looked else rank + _REPEAT_COST)
         return replace(self._aim(profile, crash, cost, random, _LAST_RANK if has_looked else rank), is_guess=True)
 
@@ -205,7 +208,9 @@ class Sweep(Struct):
         failed_points = {failure.point for failure in self.failures if failure.crash == crash}
         cost = _rank(point, crash) + tries * (1 if is_random else 2) + len(failed_points) // _FAILURES_PER_RANK
         is_repeat = not hits and any(point in points for points in self.hits.values())
-        return bool(hits) or has_failed, cost + _REPEAT_COST * is_repeat + _FAILURE_COST * has_failed
+        return bool(
+            tries if crash in ERRORS else hits
+        ) or has_failed, cost + _REPEAT_COST * is_repeat + _FAILURE_COST * has_failed
 
     def note_hit(self, profile: str, activity: str, point: str, crash: Crash, passed: Collection[str]) -> None:
         """Count a crash at the point. On the way there, the nodes `passed` others."""

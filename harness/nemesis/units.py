@@ -23,7 +23,6 @@ class Parameter(msgspec.Struct, frozen=True):
     example: str
     minimum: float = 0.0
     maximum: float = 1e12
-    is_whole: bool = False
 
     @property
     def default(self) -> float:
@@ -36,8 +35,6 @@ class Parameter(msgspec.Struct, frozen=True):
         if match is None or match[2] not in self.unit:
             raise ValueError(f"{text} is not a number such as {self.example}")
         value = float(Decimal(match[1]) * _to_decimal(self.unit[match[2]]))
-        if self.is_whole and not value.is_integer():
-            raise ValueError(f"{text} is not a whole number such as {self.example}")
         if not self.minimum <= value <= self.maximum:
             limit = f", and the maximum is {self.format(self.maximum)}" if value > self.maximum else ""
             raise ValueError(f"{text} is out of range; a typical value is {self.example}{limit}")
@@ -77,11 +74,6 @@ def rate_kbit(example: str) -> Parameter:
 def size_megabytes(example: str, maximum: float = 1e12) -> Parameter:
     """Return a fault parameter for a size, in megabytes, of at least 1."""
     return Parameter(_MEGABYTES, example, 1.0, maximum)
-
-
-def count(example: str) -> Parameter:
-    """Return a fault parameter for a whole number of at least 1."""
-    return Parameter({"": 1}, example, 1.0, is_whole=True)
 
 
 def factor(example: str, minimum: float, maximum: float) -> Parameter:

@@ -8,6 +8,7 @@
     unsynced  the first start never syncs that file
     fsync, write, full
               the log ignores a failed sync, a failed write, or a full disk
+    retry     the log repeats a failed sync, and trusts the result
     snapshot  a failed write of a snapshot is ignored
 
 With `broken`, the store never starts. With `memory`, it writes no file.
@@ -24,7 +25,7 @@ from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 from typing import ClassVar
 
-BUGS = ("rename", "unlink", "epoch", "recovery", "identity", "unsynced", "fsync", "write", "full", "snapshot")
+BUGS = ("rename", "unlink", "epoch", "recovery", "identity", "unsynced", "fsync", "write", "full", "snapshot", "retry")
 
 
 class Store:
@@ -88,8 +89,11 @@ class Store:
         self.records.append(json.dumps([self.index, key, register]).encode() + b"\n")
         with self.ignore("write", errno.EIO), self.ignore("full", errno.ENOSPC):
             self.log.write(self.records[-1])
-        with self.ignore("fsync", errno.EIO):
-            os.fsync(self.log.fileno())
+        while True:
+            with self.ignore("retry", errno.EIO):
+                with self.ignore("fsync", errno.EIO):
+                    os.fsync(self.log.fileno())
+                break
         if self.index % self.entries == 0:
             self.log.close()
             self.take_snapshot() if self.index % (3 * self.entries) else self.change_epoch()

@@ -181,6 +181,7 @@ class File(Inode):
             appended = list_pages(batch.old_size, self.size)
             if len(appended) <= MAX_PAGES_PER_OPERATION:
                 self.dropped_pages = {*batch.old_pages, *appended}
+                self.unwritten.clear()  # they have their blocks now, so a rename does not write them either
 
     def sync(self) -> None:
         """Make everything durable except for the dropped pages, which stay in the log."""

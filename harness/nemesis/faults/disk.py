@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
+from msgspec import Meta
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
@@ -17,7 +19,7 @@ from splitbrain.harness.nemesis.faults.process import Killed
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence, nonzero_counts
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, choose_nodes
-from splitbrain.harness.nemesis.units import count, time_ms
+from splitbrain.harness.nemesis.units import time_ms
 
 _KINDS: Mapping[str, DiskSetting] = {
     "slow": DiskSetting(sync_delay_ms=200.0),
@@ -52,6 +54,7 @@ _MODELS = ("ext4", "posix")
 _CALL, _TIMES = ERROR_OPTIONS = "call", "times"
 """The options that say which calls get an error, and how many. They need the disk layer."""
 _CALLS = ("sync", "write")
+_TIMES_PATTERN = r"\A[1-9][0-9]{0,5}\Z"
 
 _UNREPAIRED: Final = "writes_after_misread"
 """The key in evidence for the nodes that may have copied corrupted data, which restoring the bit does not repair."""
@@ -150,7 +153,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             await cluster.on_all(self.nodes, lambda node: cluster.environment.set_disk(node, setting))
             await cluster.environment.sleep(duration_s)
 
-        if self.setting.sync_error and self.setting.posix is True:
+        if self.setting.sync_error and (self.setting.posix or self.setting.midway):
             # Time for one sync, which a node that retries the failed one treats as a success.
             await delay_syncs(_RETRIED_SYNC_MS, 1.5 * _RETRIED_SYNC_MS / 1000)
         elif self.setting.sync_error or self.setting.sync_delay_ms:
@@ -239,9 +242,9 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
     )
     capability = Capability.DISK
     choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
-    parameters = {"delay": time_ms("200ms"), _TIMES: count("1")}
-    text_parameters = {MODEL: "posix", _CALL: "write"}
-    kind_by_parameter = {"delay": "slow"}
+    parameters = {"delay": time_ms("200ms")}
+    text_parameters = {MODEL: "posix", _CALL: "write", _TIMES: "1"}
+    kind_by_parameter = {"delay": "slow", _CALL: "fail", _TIMES: "fail"}
     injection = FaultyDisks
     # A node whose disk fails exits, and losing writes means killing it.
     holds_nodes = True
@@ -251,7 +254,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
     delay: float | None = None
     model: Literal["ext4", "posix"] = "ext4"
     call: Literal["sync", "write"] = "sync"
-    times: float | None = None
+    times: Annotated[str, Meta(pattern=_TIMES_PATTERN)] | None = None
 
     @classmethod
     def find_conflict(cls, request: Mapping[str, object]) -> str | None:
@@ -260,11 +263,16 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             return f"{MODEL} must be {' or '.join(_MODELS)}"
         if MODEL in request and not _KINDS[str(request.get("kind", "lose"))].volatile:
             return f"{MODEL} is a parameter of power failures, not of {request['kind']}"
-        if _CALL in request and (request.get("kind") != "fail" or request[_CALL] not in _CALLS):
-            return f"{_CALL} is a parameter of disk:fail, and must be {' or '.join(_CALLS)}"
+        if request.get(_CALL, _CALLS[0]) not in _CALLS:
+            return f"{_CALL} must be {' or '.join(_CALLS)}"
+        if _CALL in request and request.get("kind") != "fail":
+            return f"{_CALL} is a parameter of disk:fail"
         if _TIMES in request and request.get("kind") not in ("fail", "fail-lose", "full"):
             return f"{_TIMES} is a parameter of disk:fail, disk:fail-lose and disk:full"
-        return None if request.get("kind") in POWER_FAILURES else super().find_conflict(request)
+        if not re.fullmatch(_TIMES_PATTERN, str(request.get(_TIMES, 1))):
+            return f"{_TIMES} must be a whole number from 1 to 999999"
+        others = {name: value for name, value in request.items() if name != _TIMES}
+        return None if request.get("kind") in POWER_FAILURES else super().find_conflict(others)
 
     @classmethod
     def needs_own_disk(cls, request: Mapping[str, object]) -> bool:
@@ -314,7 +322,7 @@ def _has_layer(cluster: ClusterObservation) -> bool:
     return any(observation.get(DiskLayerState).is_installed for observation in cluster.nodes.values())
 
 
-def _sample_at_most(limit: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:
-    """Return the nodes, or `limit` of them drawn at random if there are more."""
-    selected = random.sample(nodes, limit) if len(nodes) > limit else nodes
+def _sample_at_most(count: int, nodes: Sequence[Node], random: Random) -> tuple[Node, ...]:
+    """Return the nodes, or `count` of them drawn at random if there are more."""
+    selected = random.sample(nodes, count) if len(nodes) > count else nodes
     return tuple(node for node in nodes if node in selected)

@@ -164,6 +164,7 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
         "target": {"one": 3, "leader": 3, "former-leader": 1, "behind": 1},
     }
     parameters = {"linger": time_ms("2s", maximum=_MAX_LINGER_S * 1000)}
+    kind_by_parameter = {"linger": "remove"}
     injection = ChangedMembers
     seen_in_status = True
     holds_nodes = loses_data = True
@@ -176,7 +177,7 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
 
     @classmethod
     def find_conflict(cls, request: Mapping[str, object]) -> str | None:
-        is_destroyed = request.get("linger") and request.get("kind", "replace") == "replace"
+        is_destroyed = request.get("linger") and request.get("kind") == "replace"
         return "linger needs the kind remove, add or swap, as in membership:remove:linger=2s" if is_destroyed else None
 
     def resolve(self, view: ClusterView, random: Random) -> ChangedMembers:

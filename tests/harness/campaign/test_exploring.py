@@ -61,8 +61,17 @@ def test_a_campaign_has_hit_all_points_only_after_a_run_of_each_profile():
     make, progress, states = Rows(), PointProgress([cell]), []
     for points in ({"a": (5, 1)}, {"a": (5, 0), "b": (1, 0)}, {"b": (1, 1)}):
         progress.add(make(cell=cell, points=points))
-        states.append((progress.left, progress.is_complete))
+        states.append((progress.left, bool(progress.describe_end())))
     assert states == [(0, False), (1, False), (0, True)]
+
+
+def test_a_campaign_gives_up_on_points_after_three_rotations_without_a_new_hit():
+    cell = Cell(env="local", nodes=1, nemesis="explore:points-service:points-recovery")
+    make, progress, runs = Rows(), PointProgress([cell]), 0
+    while not progress.describe_end():
+        progress.add(make(cell=cell, points={"a": (5, 1), "b": (1, 0)}))
+        runs += 1
+    assert (runs, progress.left) == (1 + 3 * 2, 1)
 
 
 def test_a_campaign_without_crash_points_cannot_run_until_all_are_hit(tmp_path):

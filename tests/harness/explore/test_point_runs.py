@@ -84,7 +84,7 @@ def test_a_trigger_injects_its_fault_at_the_point(run, bug, fault, verdict):
         ("epoch", "service"),
         ("recovery", "recovery"),
         ("identity", "first-start"),
-        *((bug, "errors") for bug in ("fsync", "write", "full", "snapshot")),
+        *((bug, "errors") for bug in ("fsync", "write", "full", "snapshot", "retry")),
     ],
 )
 def test_exploration_finds_each_bug(run, bug, profile):
@@ -136,11 +136,12 @@ def test_an_error_hits_exactly_the_call_at_which_the_node_is_held(run, bug, poin
 
 
 @pytest.mark.slow
-def test_a_campaign_can_end_once_every_point_was_hit(splitbrain):
-    options = "--env local --nodes 1 --nemesis explore:points-recovery,-disk --tuning entries=100000 --time-limit 4"
-    summary = splitbrain("campaign", *options.split(), "--seeds", 20, "--until-all-hit")
+def test_a_campaign_can_end_once_no_more_points_are_hit(splitbrain):
+    options = "--env local --nodes 1 --nemesis explore:points-first-start,-disk --tuning entries=100000 --time-limit 4"
+    summary = splitbrain("campaign", *options.split(), "--seeds", 40, "--until-all-hit")
     (coverage,) = summary["coverage"].values()
-    assert (summary["verdict"], coverage["points_left"], len(summary["runs"]) < 20) == ("valid", 0, True)
+    assert (summary["verdict"], len(summary["runs"]) < 40) == ("valid", True)
+    assert coverage["points_left"] == sum(not row["hit"] for row in coverage["points"]) < len(coverage["points"]) / 2
 
 
 @pytest.mark.slow

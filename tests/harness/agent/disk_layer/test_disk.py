@@ -29,6 +29,17 @@ def test_after_a_failed_sync_the_next_one_saves_only_pages_that_were_written_aga
         assert disk.read_files() == {"a": OLD + NEW + bytes(PAGE_SIZE)}
 
 
+def test_a_rename_does_not_save_what_a_failed_sync_has_dropped():
+    with ModelDisk() as disk:
+        disk.add("a", OLD)
+        disk.sync_all()
+        disk.add("new", NEW).drop_dirty_pages()
+        disk.move("new", "a")
+        disk.sync(disk.root)
+        disk.cut()
+        assert disk.read_files() == {"a": b""}
+
+
 def test_a_failed_sync_alone_does_not_change_what_is_durable():
     with ModelDisk() as disk:
         fail_a_sync(disk)
