@@ -29,7 +29,7 @@ _STALE_LEADER_SHARE = 0.75
 
 SERVICE_WAIT_S = 8.0
 """How long to wait for a point during normal service."""
-_SURVEY_S = 6.0
+SURVEY_S = 6.0
 _FIRST_POINT_WAIT_S = 3.0
 
 _POSIX = ":model=posix"
@@ -201,11 +201,9 @@ class Episodes(Struct, frozen=True):
         return any(item.endswith(_POSIX) for item in self.power_failures.values())
 
     def _reach_in_service(self, aim: Aim, role: str) -> list[str]:
-        lead, reach = (
-            self._wait(0.1, 0.5),
-            WaitForPoint(self.guess_s if aim.is_guess else SERVICE_WAIT_S, (role,), aim.pattern),
-        )
-        return [str(Wait(_SURVEY_S)) if aim.is_survey else lead, str(reach)]
+        lead = self._wait(0.1, 0.5)  # drawn in any case, so that a retry has the same other draws
+        reach = WaitForPoint(self.guess_s if aim.is_guess else SERVICE_WAIT_S, (role,), aim.pattern)
+        return [str(Wait(SURVEY_S)) if aim.is_survey else lead, str(reach)]
 
     def _reach_while_starting(self, aim: Aim, role: str) -> str:
         return str(WaitForPoint(self.patience_s, (role,), aim.pattern, while_starting=True))

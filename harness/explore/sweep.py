@@ -18,6 +18,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.points import format_exact_pattern
+from splitbrain.harness.explore.profiles import RECOVERY, SERVICE
 from splitbrain.harness.untrusted import Count, Integer
 
 PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
@@ -63,7 +64,7 @@ _Cost = tuple[bool, int]
 """Whether the profile has tried the point with any crash or this error, and a number that grows with each try."""
 
 _REPEAT_COST = 1
-"""A point that only other profiles have hit loses a rank."""
+"""In service and in recovery, a point that only other profiles have hit loses a rank. Elsewhere it is a new state."""
 
 _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
@@ -152,7 +153,7 @@ class Sweep(Struct):
             return self._guess(profile, crashes, random, has_looked=reachable is not None)
         best = min(costs.values())
         if best[0] and KILL in crashes and (strays := self._list_strays(activity)):
-            return Aim(KILL, ".", tuple(sorted(self._list_known(KILL) - strays)), random.getrandbits(32))
+            return Aim(KILL, ".", tuple(sorted(self._list_known(KILL) - strays)), random.getrandbits(32), is_guess=True)
         crash = random.choice([crash for (_, crash), cost in costs.items() if cost == best])
         aim, absent = self._aim(profile, crash, best, random), self.absent.get(activity, ())
         is_guess = all(point in absent for point, kind in costs if kind == crash and aim.matches(point))
@@ -176,8 +177,9 @@ class Sweep(Struct):
         ranks = ranks or [(ERRORS[crash].rank if crash in ERRORS else 0, crash) for crash in crashes]
         errors = Counter(crash for hits in self.hits.get(profile, {}).values() for crash in hits if crash in ERRORS)
         rank, crash = min(ranks, key=lambda pair: (pair[0], errors[pair[1]]))
-        cost = (False, _LAST_RANK if has_looked else rank + _REPEAT_COST)
-        return replace(self._aim(profile, crash, cost, random, _LAST_RANK if has_looked else rank), is_guess=True)
+        rank = _LAST_RANK if has_looked else rank
+        aim = self._aim(profile, crash, (False, rank + _REPEAT_COST), random, rank)
+        return replace(aim, is_guess=has_looked or profile in self.hits)
 
     def _aim(self, profile: str, crash: Crash, cost: _Cost, random: Random, rank: int | None = None) -> Aim:
         """Return the aim at all points that cost no more than this, be they known or not."""
@@ -207,7 +209,7 @@ class Sweep(Struct):
         has_failed = any(failure.point == point and failure.crash in milder for failure in self.failures)
         failed_points = {failure.point for failure in self.failures if failure.crash == crash}
         cost = _rank(point, crash) + tries * (1 if is_random else 2) + len(failed_points) // _FAILURES_PER_RANK
-        is_repeat = not hits and any(point in points for points in self.hits.values())
+        is_repeat = not hits and profile in (SERVICE, RECOVERY) and any(point in done for done in self.hits.values())
         return bool(
             tries if crash in ERRORS else hits
         ) or has_failed, cost + _REPEAT_COST * is_repeat + _FAILURE_COST * has_failed
@@ -221,10 +223,16 @@ class Sweep(Struct):
 
     def note_miss(self, activity: str, passed: Collection[str], aim: Aim | None = None) -> None:
         """Note that an episode ran to its end. Points that it did not pass stay watched, but nothing waits for them."""
-        if aim is not None and not aim.is_guess:
+        if aim is not None and activity in self.reachable:
             missed = filter(aim.matches, self._list_known(aim.crash))
             self.absent[activity] = sorted({*self.absent.get(activity, ()), *missed})
         self.reachable[activity] = sorted(passed)
+
+    def note_survey(self, activity: str, passed: Collection[str]) -> None:
+        """Add the points of a long period of service. They are worth a full wait."""
+        self.surveyed = sorted({*self.surveyed, activity})
+        self.reachable[activity] = sorted({*self.reachable.get(activity, ()), *passed})
+        self.absent[activity] = [point for point in self.absent.get(activity, ()) if point not in passed]
 
     def note_seen(self, points: Iterable[str]) -> None:
         """Add the points of a finished run."""

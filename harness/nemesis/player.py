@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import filterfalse
 from random import Random
 
 from msgspec import Struct
@@ -34,6 +35,7 @@ from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _POLL_S = 0.1
+_EXIT_POLL_S = 3.0
 
 _AFTER_START_S = 1.0
 """How long a node still counts as starting once it answers. It may be catching up."""
@@ -46,12 +48,14 @@ class _StepFailedError(Exception):
 class Script(Struct, frozen=True):
     """The steps of a round. If `is_watched`, the first one's watch has begun.
 
-    The last wait for a point passes by the `skipped` ones.
+    The last wait for a point passes by the `skipped` ones. With `needs_all_nodes`, a wait for an update after a fault
+    ends once a node has exited by itself.
     """
 
     steps: Sequence[Step]
     skipped: tuple[str, ...] = ()
     is_watched: bool = False
+    needs_all_nodes: bool = False
 
     def list_skipped(self, step: WaitForPoint) -> tuple[str, ...]:
         return self.skipped if step == [other for other in self.steps if isinstance(other, WaitForPoint)][-1] else ()
@@ -144,8 +148,8 @@ class ScenarioPlayer:
                 return await self._wait_for_point(step, script, index)
             case WaitForLeader(seconds):
                 await self._wait_for_leader(seconds)
-            case WaitForUpdate(seconds) if not await self._wait_until(self._watch_updates(), seconds):
-                raise _StepFailedError(f"no update succeeded within {seconds:g} s")
+            case WaitForUpdate(seconds):
+                await self._wait_for_update(seconds, needs_all_nodes=script.needs_all_nodes and bool(self._active))
             case Start(spec, roles) if not spec.lasting:
                 await self._start(self._find_fault(spec), roles, trigger)
             case Stop(name):
@@ -159,6 +163,15 @@ class ScenarioPlayer:
             if not await self._pause_before(deadline_ns):
                 return self._is_cancelled()
         return True
+
+    async def _wait_for_update(self, seconds: float, needs_all_nodes: bool) -> None:
+        cluster, has_update, remaining_s = self._cluster, self._watch_updates(), seconds
+        step_s = _EXIT_POLL_S if needs_all_nodes else seconds
+        while not await self._wait_until(has_update, min(step_s, remaining_s)):
+            if (remaining_s := remaining_s - step_s) <= 0:
+                raise _StepFailedError(f"no update succeeded within {seconds:g} s")
+            if lost := await cluster.list_lost([*filterfalse(cluster.ledger.is_down, self._environment.nodes)]):
+                raise _StepFailedError(f"no update succeeded, and {', '.join(lost)} has exited")
 
     async def _wait_for_log(self, step: WaitForLog, since_ns: int) -> Trigger | None:
         """Wait for the line. It may have come since the previous step began, because that step is what causes it."""

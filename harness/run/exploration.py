@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from random import Random
 
 from msgspec.structs import replace
@@ -15,8 +16,9 @@ from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import PAUSED
 from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore import profiles
-from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, Episodes
+from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, SURVEY_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
 from splitbrain.harness.explore.plan import find_situation
 from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, KILL, Aim, Crash, Failure, Sweep
@@ -35,6 +37,8 @@ from splitbrain.harness.workloads import WORKLOADS
 
 _POLL_S = 0.1
 _MIN_GUESS_S = 1.0
+_FIRST_POINT_SHARE = 2 / 3
+"""How often the crash that leads to a recovery is at a point too."""
 
 
 class ExploredRounds:
@@ -87,19 +91,21 @@ class ExploredRounds:
         if is_first and test.revision and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
         self._aim = aim = self._choose_aim() if self._has_points else None
+        if aim is not None and aim.is_survey:
+            cluster.environment.spawn(self._survey(cluster))
         steps = parse_scenario(self._create_episodes(cluster, patience_s).draw(self._profile, aim))
         if test.revision and self._has_updates and not test.crashes_first_start:
             steps.insert(0, WaitForUpdate(self._update_limit_s))
-        return Script(steps, aim.skipped if aim else ())
+        return Script(steps, aim.skipped if aim else (), needs_all_nodes=bool(test.revision))
 
     async def choose_control_script(self, cluster: Cluster) -> Script | None:
         """Learn the points of the first start, and cut the power after it, unless the nodes have written nothing."""
-        points = cluster.environment.points
-        if points is None or not (passed := await points.count(self._test.nodes)):
+        if (points := cluster.environment.points) is None:
             return None
+        passed = await points.count(self._test.nodes)
         with self._memory.open() as sweep:
             sweep.reachable.setdefault(self._activity, sorted(passed))
-            crashes = [crash for crash in self._crashes if crash != KILL and self._has_updates]
+            crashes = [crash for crash in self._crashes if crash != KILL and passed and self._has_updates]
             retry = self._choose_retry(sweep, is_control=True)
             self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
         episodes = self._create_episodes(cluster, self._update_limit_s)
@@ -108,9 +114,20 @@ class ExploredRounds:
     def _create_episodes(self, cluster: Cluster, patience_s: float) -> Episodes:
         random = self.random if self._aim is None else Random(self._aim.draw)
         # If there is another point of the kind that was reached, it is most likely in the same cycle of compaction.
-        guess_s = round(min(_MIN_GUESS_S + 2 * (self._longest_wait_s or SERVICE_WAIT_S), SERVICE_WAIT_S), 1)
+        guess_s = round(min(_MIN_GUESS_S + 2 * (self._longest_wait_s or _MIN_GUESS_S), SERVICE_WAIT_S), 1)
         losses = self._list_data_losses(cluster)
         return Episodes(self._situation, random, patience_s, self._power_failures, losses, self._restart_s, guess_s)
+
+    async def _survey(self, cluster: Cluster) -> None:
+        """Learn the points that the nodes come to before the episode's first fault."""
+        environment, points = cluster.environment, cluster.environment.points
+        assert points is not None
+        with suppress(EnvironmentFailure):  # the episode reports it
+            before = await points.count(environment.nodes)
+            await environment.sleep(SURVEY_S)
+            passed = await points.count(environment.nodes) - before
+            with self._memory.open() as sweep:
+                sweep.note_survey(self._activity, passed)
 
     async def _time_restart(self, cluster: Cluster) -> None:
         """Measure how long the first node that is restarted takes to answer."""
@@ -127,12 +144,9 @@ class ExploredRounds:
             if retry := self._choose_retry(sweep, is_control=False):
                 return retry
             aim = self._avoid_failures(sweep).choose(self._profile, self._activity, self._crashes, self.random)
-            if aim.is_survey:
-                sweep.surveyed.append(self._activity)
             survived = sweep.list_survived(profiles.SERVICE, aim.crash) if self._profile == profiles.RECOVERY else ()
-            return (
-                replace(aim, first=self.random.choice(survived)) if survived and self.random.random() < 2 / 3 else aim
-            )
+        first = self.random.choice(survived) if survived and self.random.random() < _FIRST_POINT_SHARE else None
+        return replace(aim, first=first, is_survey=aim.is_survey and self._profile == profiles.SERVICE)
 
     def _choose_retry(self, sweep: Sweep, is_control: bool) -> Aim | None:
         due = [failure for failure in sweep.failures if self._is_due(failure) and failure.profile == self._profile]

@@ -35,6 +35,8 @@ def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random, m
     journal = disk.journal
     former_paths = _map_paths(disk)
     last_commit = journal.draw_last_commit(random) if torn else journal.committed
+    if midway and any(file.is_new and file.size > PAGE_SIZE for file in disk.dirty_since):
+        last_commit = journal.sequence  # a torn file would not be seen without its name
     if not posix:
         journal.retire(record for record in journal.records.values() if record.sequence <= last_commit)
     elif torn:
