@@ -144,6 +144,7 @@ class Sweep(Struct):
         Once all are tried, look for the points that runs have seen elsewhere, and that no episode has hit.
         """
         reachable = self.reachable.get(activity)
+        crashes = self._take_turns(profile, crashes, reachable or self.seen)
         costs = {
             (point, crash): self._compute_cost(profile, point, crash)
             for crash in crashes
@@ -171,12 +172,22 @@ class Sweep(Struct):
         failed = {failure.point for failure in self.failures}
         return [point for point, hits in self.hits.get(profile, {}).items() if crash in hits and point not in failed]
 
+    def _take_turns(self, profile: str, crashes: Sequence[Crash], points: Sequence[str]) -> Sequence[Crash]:
+        """Of errors, return those whose calls have failed least often. Or the many writes would crowd out the syncs."""
+        if crashes[0] not in ERRORS:
+            return crashes
+        tries = Counter[tuple[str, ...]]()
+        for hits in self.hits.get(profile, {}).values():
+            for crash in hits.keys() & ERRORS:
+                tries[ERRORS[crash].calls] += hits[crash]
+        possible = [crash for crash in crashes if _list_targets(points, crash)] or crashes
+        calls = min((ERRORS[crash].calls for crash in possible), key=lambda calls: tries[calls])
+        return [crash for crash in possible if ERRORS[crash].calls == calls]
+
     def _guess(self, profile: str, crashes: Sequence[Crash], random: Random, has_looked: bool) -> Aim:
         """Aim at the best kind of point, but not at one that earlier runs never saw or that an episode has missed."""
         ranks = [(_rank(point, crash), crash) for crash in crashes for point in _list_targets(self.seen, crash)]
-        ranks = ranks or [(ERRORS[crash].rank if crash in ERRORS else 0, crash) for crash in crashes]
-        errors = Counter(crash for hits in self.hits.get(profile, {}).values() for crash in hits if crash in ERRORS)
-        rank, crash = min(ranks, key=lambda pair: (pair[0], errors[pair[1]]))
+        rank, crash = min(ranks, key=lambda pair: pair[0], default=(0, crashes[0]))
         rank = _LAST_RANK if has_looked else rank
         aim = self._aim(profile, crash, (False, rank + _REPEAT_COST), random, rank)
         return replace(aim, is_guess=has_looked or profile in self.hits)

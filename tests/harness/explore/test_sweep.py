@@ -84,6 +84,8 @@ def test_every_call_gets_each_error_that_it_can_have():
         point = next(filter(aim.matches, calls))
         sweep.note_hit("errors", "p", point, aim.crash, ())
         hits.add((point, aim.crash))
+        if len(hits) == 3:
+            assert {kind for _, kind in hits} == {"failed-syncs", "failed-writes", "full-disk"}
     assert hits == {(call, kind) for call in calls for kind in ERRORS if call.split()[1] in ERRORS[kind].calls}
 
 
