@@ -201,7 +201,7 @@ class Episodes(Struct, frozen=True):
         return any(item.endswith(_POSIX) for item in self.power_failures.values())
 
     def _reach_in_service(self, aim: Aim, role: str) -> list[str]:
-        lead = self._wait(0.1, 0.5)  # drawn in any case, so that a retry has the same other draws
+        lead = self._wait(0.25, 0.5)  # drawn in any case, so that a retry has the same other draws
         reach = WaitForPoint(self.guess_s if aim.is_guess else SERVICE_WAIT_S, (role,), aim.pattern)
         return [str(Wait(SURVEY_S)) if aim.is_survey else lead, str(reach)]
 

@@ -35,6 +35,7 @@ from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _POLL_S = 0.1
+_PROMPT_POLL_S = 0.01
 _EXIT_POLL_S = 3.0
 
 _AFTER_START_S = 1.0
@@ -48,14 +49,14 @@ class _StepFailedError(Exception):
 class Script(Struct, frozen=True):
     """The steps of a round. If `is_watched`, the first one's watch has begun.
 
-    The last wait for a point passes by the `skipped` ones. With `needs_all_nodes`, a wait for an update after a fault
-    ends once a node has exited by itself.
+    The last wait for a point passes by the `skipped` ones. If it `is_episode`, a wait for an update is prompt, and
+    under a fault it ends once a node has exited by itself. Other scenarios must keep their timing in the simulator.
     """
 
     steps: Sequence[Step]
     skipped: tuple[str, ...] = ()
     is_watched: bool = False
-    needs_all_nodes: bool = False
+    is_episode: bool = False
 
     def list_skipped(self, step: WaitForPoint) -> tuple[str, ...]:
         return self.skipped if step == [other for other in self.steps if isinstance(other, WaitForPoint)][-1] else ()
@@ -149,25 +150,26 @@ class ScenarioPlayer:
             case WaitForLeader(seconds):
                 await self._wait_for_leader(seconds)
             case WaitForUpdate(seconds):
-                await self._wait_for_update(seconds, needs_all_nodes=script.needs_all_nodes and bool(self._active))
+                await self._wait_for_update(seconds, script.is_episode)
             case Start(spec, roles) if not spec.lasting:
                 await self._start(self._find_fault(spec), roles, trigger)
             case Stop(name):
                 await self._stop(name)
         return trigger if trigger and trigger.point and isinstance(step, Start | Stop) else None
 
-    async def _wait_until(self, condition: Callable[[], bool], seconds: float) -> bool:
+    async def _wait_until(self, condition: Callable[[], bool], seconds: float, poll_s: float = _POLL_S) -> bool:
         """Return whether the condition holds within that time, or the round is cancelled."""
         deadline_ns = self._deadline_ns(seconds)
         while not condition():
-            if not await self._pause_before(deadline_ns):
+            if not await self._pause_before(deadline_ns, poll_s):
                 return self._is_cancelled()
         return True
 
-    async def _wait_for_update(self, seconds: float, needs_all_nodes: bool) -> None:
+    async def _wait_for_update(self, seconds: float, is_episode: bool) -> None:
         cluster, has_update, remaining_s = self._cluster, self._watch_updates(), seconds
-        step_s = _EXIT_POLL_S if needs_all_nodes else seconds
-        while not await self._wait_until(has_update, min(step_s, remaining_s)):
+        step_s = _EXIT_POLL_S if is_episode and self._active else seconds
+        poll_s = _PROMPT_POLL_S if is_episode and not self._active else _POLL_S
+        while not await self._wait_until(has_update, min(step_s, remaining_s), poll_s):
             if (remaining_s := remaining_s - step_s) <= 0:
                 raise _StepFailedError(f"no update succeeded within {seconds:g} s")
             if lost := await cluster.list_lost([*filterfalse(cluster.ledger.is_down, self._environment.nodes)]):
@@ -272,12 +274,12 @@ class ScenarioPlayer:
         """Return the nodes that have one of these roles, in cluster order."""
         return tuple(node for node in self._environment.nodes if any(node in self._roles[role] for role in roles))
 
-    async def _pause_before(self, deadline_ns: int) -> bool:
+    async def _pause_before(self, deadline_ns: int, poll_s: float = _POLL_S) -> bool:
         """Sleep briefly, and return True. Return False at once if the deadline has passed or the round is cancelled."""
         remaining_ns = deadline_ns - self._environment.now_ns()
         if remaining_ns <= 0 or self._is_cancelled():
             return False
-        await self._environment.sleep(min(_POLL_S, (remaining_ns + 1) / 1e9))
+        await self._environment.sleep(min(poll_s, (remaining_ns + 1) / 1e9))
         return True
 
     def _deadline_ns(self, seconds: float) -> int:

@@ -96,7 +96,7 @@ class ExploredRounds:
         steps = parse_scenario(self._create_episodes(cluster, patience_s).draw(self._profile, aim))
         if test.revision and self._has_updates and not test.crashes_first_start:
             steps.insert(0, WaitForUpdate(self._update_limit_s))
-        return Script(steps, aim.skipped if aim else (), needs_all_nodes=bool(test.revision))
+        return Script(steps, aim.skipped if aim else (), is_episode=bool(test.revision))
 
     async def choose_control_script(self, cluster: Cluster) -> Script | None:
         """Learn the points of the first start, and cut the power after it, unless the nodes have written nothing."""
@@ -109,7 +109,7 @@ class ExploredRounds:
             retry = self._choose_retry(sweep, is_control=True)
             self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
         episodes = self._create_episodes(cluster, self._update_limit_s)
-        return Script(parse_scenario(episodes.lose_first_files(self._aim))) if self._aim else None
+        return Script(parse_scenario(episodes.lose_first_files(self._aim)), is_episode=True) if self._aim else None
 
     def _create_episodes(self, cluster: Cluster, patience_s: float) -> Episodes:
         random = self.random if self._aim is None else Random(self._aim.draw)

@@ -80,15 +80,16 @@ def measure_rounds(rounds: Sequence[Round]) -> float:
 
 def watch_updates(recorder: HistoryFile, is_update: Callable[[Event], bool]) -> Callable[[], bool]:
     """Return a function that says whether an update has been invoked since this call, and has succeeded."""
-    first_index = len(recorder.peek())
+    index, updating = len(recorder.peek()), dict[Process, bool]()
 
     def has_update() -> bool:
-        updating: dict[Process, bool] = {}
-        for event in recorder.peek(first_index):
+        nonlocal index
+        for event in recorder.peek(index):
             if event.type == "invoke":
                 updating[event.process] = is_update(event)
             elif event.type == "ok" and updating.get(event.process):
                 return True
+            index += 1
         return False
 
     return has_update
