@@ -130,7 +130,7 @@ class Episodes(Struct, frozen=True):
     def _fail_call(self, aim: Aim) -> list[str]:
         """Give a node an I/O error, let it go on, and restart it. If it can, a majority then depends on its data."""
         item = ERRORS[aim.crash].item + (_POSIX if self._is_posix and "lose" in ERRORS[aim.crash].item else "")
-        error = [f"start {item} on source", self._wait(0.3, 0.3, 1)]
+        error = [f"start {item} on source", self._wait(*ERRORS[aim.crash].seconds)]
         holds = self.situation.select(*HOLDING_FAULTS)
         # With an even number of nodes, any two majorities have more than one in common.
         if not (self.situation.can_fail_over and holds and len(self.situation.nodes) % 2):

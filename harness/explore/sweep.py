@@ -23,19 +23,21 @@ from splitbrain.harness.untrusted import Count, Integer
 
 PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
 Crash = Literal[
-    "kill", "lose", "torn", "failed-syncs", "failed-writes", "full-disk", "failed-sync", "failed-write", "refused-write"
-]
+    "kill", "lose", "torn",
+    "failed-syncs", "failed-sync", "retried-sync", "failed-writes", "failed-write", "full-disk", "refused-write",
+]  # fmt: skip
 KILL: Final = "kill"
 CRASHES: Final[tuple[Crash, ...]] = (KILL, "lose", "torn")
 """Each may lose what those before it lose."""
 
 
 class Error(NamedTuple):
-    """An I/O error: the fault that causes it, the calls that it can hit, and its rank."""
+    """An I/O error: the fault that causes it, the calls that it can hit, its rank, and how long it may last."""
 
     item: str
     calls: tuple[str, ...]
     rank: int
+    seconds: tuple[float, ...] = (0.5, 1)
 
 
 _SYNCS, _NEED_SPACE = ("sync", "syncdir"), ("write", "create", "allocate")
@@ -44,6 +46,8 @@ ERRORS: Final[Mapping[Crash, Error]] = {
     "failed-writes": Error("disk:fail:call=write", ("write",), 0),
     "full-disk": Error("disk:full", _NEED_SPACE, 0),
     "failed-sync": Error("disk:fail-lose:times=1", _SYNCS, 1),
+    # Syncs are slow, and the power fails after the second. A third would write the dropped page again.
+    "retried-sync": Error("disk:fail-lose:times=1:delay=300ms", _SYNCS, 1, (0.7,)),
     "failed-write": Error("disk:fail:call=write:times=1", ("write",), 1),
     "refused-write": Error("disk:full:times=1", _NEED_SPACE, 1),
 }

@@ -28,6 +28,11 @@ from typing import ClassVar
 BUGS = ("rename", "unlink", "epoch", "recovery", "identity", "unsynced", "fsync", "write", "full", "snapshot", "retry")
 
 
+def write_all(file, content):
+    while content:
+        content = content[file.write(content) :]
+
+
 class Store:
     def __init__(self, directory, bug, entries):
         self.directory, self.bug, self.entries = Path(directory), bug, entries
@@ -88,7 +93,7 @@ class Store:
     def append(self, key, register):
         self.records.append(json.dumps([self.index, key, register]).encode() + b"\n")
         with self.ignore("write", errno.EIO), self.ignore("full", errno.ENOSPC):
-            self.log.write(self.records[-1])
+            write_all(self.log, self.records[-1])
         while True:
             with self.ignore("retry", errno.EIO):
                 with self.ignore("fsync", errno.EIO):
@@ -141,7 +146,7 @@ class Store:
     def write_synced(self, path, content):
         with path.open("wb", buffering=0) as file:
             with self.ignore(path.stem, errno.EIO):
-                file.write(content)
+                write_all(file, content)
             os.fsync(file.fileno())
 
     def sync_directory(self):

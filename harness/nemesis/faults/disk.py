@@ -153,7 +153,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             await cluster.on_all(self.nodes, lambda node: cluster.environment.set_disk(node, setting))
             await cluster.environment.sleep(duration_s)
 
-        if self.setting.sync_error and (self.setting.posix or self.setting.midway):
+        if self.setting.sync_error and self.setting.posix is True:
             # Time for one sync, which a node that retries the failed one treats as a success.
             await delay_syncs(_RETRIED_SYNC_MS, 1.5 * _RETRIED_SYNC_MS / 1000)
         elif self.setting.sync_error or self.setting.sync_delay_ms:
@@ -272,7 +272,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         if not re.fullmatch(_TIMES_PATTERN, str(request.get(_TIMES, 1))):
             return f"{_TIMES} must be a whole number from 1 to 999999"
         others = {name: value for name, value in request.items() if name != _TIMES}
-        return None if request.get("kind") in POWER_FAILURES else super().find_conflict(others)
+        return None if request.get("kind") in (*POWER_FAILURES, "fail-lose") else super().find_conflict(others)
 
     @classmethod
     def needs_own_disk(cls, request: Mapping[str, object]) -> bool:
@@ -292,8 +292,10 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             setting = replace(setting, sync_delay_ms=0.0)
         if self.model == "posix" and setting.volatile:
             setting = replace(setting, posix=True)
-        if self.at and setting.torn:
+        if self.at and self.kind == "torn":
             setting = replace(setting, midway=True)
+        if self.at and self.kind == "fail-lose":  # what the failed sync has dropped must not survive by chance
+            setting = replace(setting, torn=False)
         # A fault on a disk that receives no writes could not be proved. A node at a point writes, but may not answer.
         candidates = view if self.at else self._exclude_idle_disks(view.only_with_leader)
         nodes = choose_nodes(self.target, candidates, random)

@@ -84,7 +84,7 @@ def test_a_trigger_injects_its_fault_at_the_point(run, bug, fault, verdict):
         ("epoch", "service"),
         ("recovery", "recovery"),
         ("identity", "first-start"),
-        *((bug, "errors") for bug in ("fsync", "write", "full", "snapshot", "retry")),
+        *((bug, "errors") for bug in ("write", "full", "snapshot")),
     ],
 )
 def test_exploration_finds_each_bug(run, bug, profile):
@@ -133,6 +133,14 @@ def test_an_error_hits_exactly_the_call_at_which_the_node_is_held(run, bug, poin
     results = run(bug, steps)
     assert results["verdict"] == ("valid" if bug == "none" else "invalid"), results["reason"]
     assert results["faults"][0]["evidence"][counter] == {"n1": 1}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", ["fsync", "retry"])
+def test_a_dropped_page_is_lost_although_the_next_append_would_write_it_again(splitbrain, bug):
+    options = f"--env local --nodes 1 --tuning bug={bug},entries=100000 --nemesis explore:points-errors --seed 1"
+    results = splitbrain("run", *options.split())
+    assert (results["verdict"], "fail-lose" in results["faults"][-1]["asked"]) == ("invalid", True)
 
 
 @pytest.mark.slow

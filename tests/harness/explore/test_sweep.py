@@ -79,7 +79,7 @@ def test_every_call_gets_each_error_that_it_can_have():
     (sweep := Sweep()).note_miss("p", POINTS)
     calls = ["before write log (sync)", "before sync log (write)", "before create a.tmp", "before syncdir . (rename a)"]
     hits, random = set(), Random(1)
-    for _ in range(20):
+    for _ in range(24):
         aim = sweep.choose("errors", "p", [*ERRORS], random)
         point = next(filter(aim.matches, calls))
         sweep.note_hit("errors", "p", point, aim.crash, ())
