@@ -8,7 +8,7 @@ import tomllib
 
 import pytest
 
-from support import crashing_store
+from support import ROOT, crashing_store
 from support.layers import require_layers
 from support.local_commands import run_command
 
@@ -199,3 +199,11 @@ def test_a_failure_replays_shrinks_to_one_episode_and_fails_as_a_test(run, split
         check=False,
     )
     assert (tested.returncode, point in tested.stdout) == (1, True), tested.stdout
+
+
+@pytest.mark.slow
+def test_sqlite_in_the_embedded_example_survives_io_errors(tmp_path):
+    require_layers("disk")
+    options = "--env local --nodes 1 --nemesis explore:points-errors --time-limit 3 --seed 1"
+    done = run_command(tmp_path, "run", "--system", ROOT / "examples/embedded/embedded.py", *options.split())
+    assert done.returncode == 0, done.stdout + done.stderr
