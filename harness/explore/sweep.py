@@ -162,7 +162,25 @@ class Sweep(Struct):
         crash = random.choice([crash for (_, crash), cost in costs.items() if cost == best])
         aim, absent = self._aim(profile, crash, best, random), self.absent.get(activity, ())
         is_guess = all(point in absent for point, kind in costs if kind == crash and aim.matches(point))
-        return replace(aim, is_guess=is_guess, is_survey=best[0] and activity not in self.surveyed)
+        is_survey = profile == SERVICE and best[0] and activity not in self.surveyed
+        aim = replace(aim, is_guess=is_guess, is_survey=is_survey)
+        return self._pair(aim, random, is_repeat=best[0]) if profile == RECOVERY else aim
+
+    def _pair(self, aim: Aim, random: Random, is_repeat: bool) -> Aim:
+        """Let most recoveries begin with a crash at a point of service.
+
+        There are too many pairs to try each. So half of the repeats go to the best points that only a recovery has.
+        """
+        of_service = self.hits.get(SERVICE, {})
+        best = [
+            point for point in self._list_survived(RECOVERY, KILL) if not (_rank(point, KILL) or point in of_service)
+        ]
+        if is_repeat and best and random.random() < 1 / 2:
+            aim = Aim(KILL, format_exact_pattern(random.choice(best)), (), aim.draw)
+        elif random.random() < 1 / 3:
+            return aim
+        firsts = self._list_survived(SERVICE, aim.crash)
+        return replace(aim, first=random.choice(firsts)) if firsts else aim
 
     def choose_power_failure(self, profile: str, crashes: Sequence[Crash], random: Random) -> Aim | None:
         """Return the kind that was tried least at `FIRST_UPDATES`; None if one has failed there."""
@@ -171,7 +189,7 @@ class Sweep(Struct):
         hits = self.hits.get(profile, {}).get(FIRST_UPDATES, {})
         return Aim(min(crashes, key=lambda crash: hits.get(crash, 0)), FIRST_UPDATES, (), random.getrandbits(32))
 
-    def list_survived(self, profile: str, crash: Crash) -> list[str]:
+    def _list_survived(self, profile: str, crash: Crash) -> list[str]:
         """Return the points at which the profile has tried this kind of crash, and nothing has failed."""
         failed = {failure.point for failure in self.failures}
         return [point for point, hits in self.hits.get(profile, {}).items() if crash in hits and point not in failed]

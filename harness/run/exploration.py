@@ -37,8 +37,6 @@ from splitbrain.harness.workloads import WORKLOADS
 
 _POLL_S = 0.1
 _MIN_GUESS_S = 1.0
-_FIRST_POINT_SHARE = 2 / 3
-"""How often the crash that leads to a recovery is at a point too."""
 
 
 class ExploredRounds:
@@ -143,10 +141,7 @@ class ExploredRounds:
         with self._memory.open() as sweep:
             if retry := self._choose_retry(sweep, is_control=False):
                 return retry
-            aim = self._avoid_failures(sweep).choose(self._profile, self._activity, self._crashes, self.random)
-            survived = sweep.list_survived(profiles.SERVICE, aim.crash) if self._profile == profiles.RECOVERY else ()
-        first = self.random.choice(survived) if survived and self.random.random() < _FIRST_POINT_SHARE else None
-        return replace(aim, first=first, is_survey=aim.is_survey and self._profile == profiles.SERVICE)
+            return self._avoid_failures(sweep).choose(self._profile, self._activity, self._crashes, self.random)
 
     def _choose_retry(self, sweep: Sweep, is_control: bool) -> Aim | None:
         due = [failure for failure in sweep.failures if self._is_due(failure) and failure.profile == self._profile]

@@ -75,6 +75,20 @@ def test_a_point_that_was_missed_gets_a_short_wait_until_a_survey_shows_it():
     assert not sweep.choose("p", "p", CRASHES, Random(1)).is_guess
 
 
+def test_the_best_points_of_a_recovery_are_paired_with_every_point_that_service_has_survived():
+    (sweep := Sweep()).note_miss("r", [*POINTS, "after unlink shadow"])
+    for point in POINTS:
+        sweep.note_hit("points-service", "s", point, "kill", ())
+    sweep.note_outcome(Failure("points-service", POINTS[0], "kill", 1, 1), has_failed=True)
+    firsts, random = set(), Random(1)
+    for _ in range(100):
+        aim = sweep.choose("points-recovery", "r", CRASHES, random)
+        point = next(filter(aim.matches, sweep.reachable["r"]))
+        sweep.note_hit("points-recovery", "r", point, aim.crash, ())
+        firsts |= {aim.first} if point == "after unlink shadow" else set()
+    assert firsts - {None} == set(POINTS[1:])
+
+
 def test_every_call_gets_each_error_that_it_can_have():
     (sweep := Sweep()).note_miss("p", POINTS)
     calls = ["before write log (sync)", "before sync log (write)", "before create a.tmp", "before syncdir . (rename a)"]
