@@ -171,10 +171,8 @@ class Sweep(Struct):
 
         There are too many pairs to try each. So half of the repeats go to the best points that only a recovery has.
         """
-        of_service = self.hits.get(SERVICE, {})
-        best = [
-            point for point in self._list_survived(RECOVERY, KILL) if not (_rank(point, KILL) or point in of_service)
-        ]
+        own = [point for point in self._list_survived(RECOVERY, KILL) if point not in self.hits.get(SERVICE, {})]
+        best = [point for point in own if not _rank(point, KILL)]
         if is_repeat and best and random.random() < 1 / 2:
             aim = Aim(KILL, format_exact_pattern(random.choice(best)), (), aim.draw)
         elif random.random() < 1 / 3:
