@@ -316,7 +316,7 @@ class Coverage(_StrictModel):
     failovers: NonNegativeInt = 0
     """How often another node took over as the leader."""
     points_hit: NonNegativeInt = 0
-    """Distinct crash points at which a node was crashed."""
+    """Distinct crash points at which a node was crashed, or got an I/O error."""
     renames_and_deletions: NonNegativeInt = 0
     """Distinct crash points seen that rename or delete a file."""
 
