@@ -128,7 +128,7 @@ class Episodes(Struct, frozen=True):
         return [*self._reach_in_service(aim, "any"), *self._crash(aim, self.random.choice(("source", "all", "all")))]
 
     def _fail_call(self, aim: Aim) -> list[str]:
-        """Give a node an I/O error, let it go on, and restart it. If it can, a majority then depends on its data."""
+        """Give a node an I/O error, let it continue, and restart it. If it can, a majority then depends on its data."""
         item = ERRORS[aim.crash].item + (_POSIX if self._is_posix and "lose" in ERRORS[aim.crash].item else "")
         error = [f"start {item} on source", self._wait(*ERRORS[aim.crash].seconds)]
         holds = self.situation.select(*HOLDING_FAULTS)

@@ -51,7 +51,7 @@ ERRORS: Final[Mapping[Crash, Error]] = {
     "failed-write": Error("disk:fail:call=write:times=1", ("write",), 1),
     "refused-write": Error("disk:full:times=1", _NEED_SPACE, 1),
 }
-"""A lasting error is the surest to expose a program that ignores it. After a single one, the program can carry on."""
+"""A lasting error is the surest to expose a program that ignores it. After a single one, the program can continue."""
 
 FIRST_UPDATES: Final = "after the first updates"
 """The sweep counts this moment of the first start like a point."""
@@ -193,7 +193,7 @@ class Sweep(Struct):
         return [point for point, hits in self.hits.get(profile, {}).items() if crash in hits and point not in failed]
 
     def _take_turns(self, profile: str, crashes: Sequence[Crash], points: Sequence[str]) -> Sequence[Crash]:
-        """Of errors, return those whose calls have failed least often. Or the many writes would crowd out the syncs."""
+        """Of errors, return those whose calls have failed least often. Syncs would otherwise rarely get a turn."""
         if crashes[0] not in ERRORS:
             return crashes
         tries = Counter[tuple[str, ...]]()

@@ -322,7 +322,7 @@ class Session:
         """Repeat the final phase if a node exits soon after its last start, although it had opened its port."""
         cluster = self.cluster
         restarts = [down for down in cluster.ledger.downtime if down.cause != PAUSED and down.end < math.inf]
-        if self.test.profile and self.test.crashes_first_start:  # as in other episodes, an answer is enough
+        if self.test.profile and self._control is not None:  # a node that has answered has loaded its data
             restarts = [down for down in restarts if cluster.served_ns.get(down.node, 0) / 1e9 < down.end]
         starts_s = [down.end for down in restarts]
         if self._has_recovered and starts_s and not cluster.has_status:

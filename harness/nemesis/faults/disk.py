@@ -270,7 +270,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         if _TIMES in request and request.get("kind") not in ("fail", "fail-lose", "full"):
             return f"{_TIMES} is a parameter of disk:fail, disk:fail-lose and disk:full"
         if not re.fullmatch(_TIMES_PATTERN, str(request.get(_TIMES, 1))):
-            return f"{_TIMES} must be a whole number from 1 to 999999"
+            return f"{_TIMES} must be an integer from 1 to 999999"
         others = {name: value for name, value in request.items() if name != _TIMES}
         return None if request.get("kind") in (*POWER_FAILURES, "fail-lose") else super().find_conflict(others)
 
