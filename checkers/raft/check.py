@@ -126,7 +126,8 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
     first_by_property: dict[Property, InvariantViolation] = {}
     for finding, (places, facts) in findings.items():
         if finding.property not in first_by_property and finding not in gaps.unreliable_findings():
-            texts = finding.rule(facts), finding.sentence(facts)
+            nodes = [traces.where(place)[0] for place in places or [0]]
+            texts = finding.rule(facts), finding.sentence({**facts, "first_node": nodes[0], "last_node": nodes[-1]})
             first_by_property[finding.property] = InvariantViolation(
                 finding.property, *texts, _quote_records(traces, places)
             )

@@ -54,7 +54,7 @@ class Finding(Enum):
     TWO_LEADERS = (
         Property.ELECTION_SAFETY,
         "Election Safety and were both elected in term",
-        "{first} and {node} were both elected in term {term}",
+        "{first_node} and {node} were both elected in term {term}",
     )
     ELECTED_BY_FEW = (
         Property.ELECTED_BY_MAJORITY,
@@ -80,12 +80,12 @@ class Finding(Enum):
     OTHER_ENTRY_APPLIED = (
         Property.STATE_MACHINE_SAFETY,
         "State Machine Safety applied a different entry at index than another node",
-        "{node} applied a different entry at index {entry} than another node",
+        "{node} applied a different entry at index {entry} than {first_node} had",
     )
     OTHER_STATE = (
         Property.SAME_STATE,
         "Deterministic State Machines applied the same entries up to as another node but its state differs",
-        "{node} applied the same entries up to {entry} as another node, but its state differs",
+        "{node} applied the same entries up to {entry} as {first_node} had, but its state differs",
     )
     CONFLICT_WITH_SNAPSHOT = (
         Property.LOG_MATCHING,
@@ -95,7 +95,7 @@ class Finding(Enum):
     TWO_ENTRIES = (
         Property.LOG_MATCHING,
         "Log Matching two logs have an entry of term but differ there or before",
-        "two logs have an entry {entry} of term {term}, but differ there or before",
+        "the logs of {first_node} and {last_node} have an entry {entry} of term {term}, but differ there or before",
     )
     GAP_IN_LOG = (
         Property.LOG_MATCHING,
@@ -223,7 +223,7 @@ class Finding(Enum):
     FOLLOWED_ANOTHER = (
         Property.HONEST_ACKS,
         "Truthful Acknowledgements followed a node that did not win the term",
-        "{node} followed {peer} in term {term}, which another node had won",
+        "{node} followed {peer} in term {term}, which {first_node} had won",
     )
     ACKED_UNSAVED = (
         Property.HONEST_ACKS,

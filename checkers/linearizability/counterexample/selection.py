@@ -37,7 +37,7 @@ from splitbrain.checkers.linearizability.counterexample.prefix import (
 )
 from splitbrain.checkers.linearizability.decision import Decision
 from splitbrain.checkers.linearizability.register.versions import explain_impossible_reply, find_conflict
-from splitbrain.checkers.linearizability.register.zones import NEVER_WRITTEN_SENTENCE, explain_contradiction
+from splitbrain.checkers.linearizability.register.zones import NEVER_WRITTEN_PREFIX, explain_contradiction
 from splitbrain.checkers.models import Model, cas_argument
 from splitbrain.checkers.models.hints import INSERTIONS
 from splitbrain.checkers.models.model import Anomaly
@@ -294,8 +294,9 @@ def _explain_subhistory(example: Subhistory, decision: Decision, model: Model) -
         return _explain_version_conflict(example, model)
     from_search = decision.sentence if decision.core and decision.is_exhaustive else ""
     explanation = explain_contradiction(example.operations, example.model) or from_search
-    if explanation is NEVER_WRITTEN_SENTENCE and example.first_write is not None:  # it may predate the cut
-        return f", but nothing can have written that after {describe_operation(example.first_write)}"
+    if explanation.startswith(NEVER_WRITTEN_PREFIX) and example.first_write is not None:  # it may predate the cut
+        value = explanation.removeprefix(NEVER_WRITTEN_PREFIX)
+        return f", but nothing can have written {value} after {describe_operation(example.first_write)}"
     return explanation
 
 
@@ -312,6 +313,9 @@ def format_sentence(blocked: Operation, key: Key, explanation: str, source: str)
     """Return what the blocked operation did, why that is impossible, and its line. The caller reports `key`."""
     key_phrase = "" if blocked.key is None or key is not None else one_line(f" of key {format_key(blocked.key)}")
     clause = explanation or ", which no order of the operations allows"
+    repeated = f", but {describe_operation(blocked)}"
+    if clause.startswith(f"{repeated} after "):
+        clause = clause.removeprefix(repeated)
     if not clause.startswith((" ", ",")):  # a custom rule may return a whole sentence
         clause = f": {clause}"
     where = f" ({PurePath(source).name}:{blocked.line})" if blocked.line else ""

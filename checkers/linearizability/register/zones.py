@@ -14,7 +14,7 @@ The engine does not apply if a value that was read, or replaced by a cas, has tw
 counts as written), or if a failed cas does not report the actual value. With those, the problem is NP-complete.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from operator import ge, lt
 
 import msgspec
@@ -22,16 +22,20 @@ import msgspec
 from splitbrain.checkers.budget import check_deadline, interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.arrays import as_words, gather, indexes_where, renumber, sort_indexes
+from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.history.operation import NEVER, Operation
+from splitbrain.checkers.history.phrases import describe_operation
 from splitbrain.checkers.kernels.c_types import Words, make_array
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.linearizability.register import kernel as k
 from splitbrain.checkers.linearizability.register.encoding import BLIND_FAILED_CAS, FAILED_CAS, encode_operations
-from splitbrain.checkers.models import Model, State
+from splitbrain.checkers.models import Model, State, cas_argument
 from splitbrain.checkers.models.anomaly_names import AnomalyName, add_label
+from splitbrain.checkers.models.register import value_after
 
 NAME = "register"
 FAILED_ON_EXPECTED_VALUE = ", which is the value that it wanted to replace"
+NEVER_WRITTEN_PREFIX = ", but nothing had written "
 
 
 class RegisterColumns(msgspec.Struct, frozen=True):
@@ -50,13 +54,17 @@ class RegisterColumns(msgspec.Struct, frozen=True):
 
 
 class RegisterAnswer(msgspec.Struct, frozen=True):
-    """Whether the engine `applies`; if so, a `witness` (`count` positions) or a `core` with an explanation."""
+    """Whether the engine `applies`; if so, a `witness` (`count` positions) or a `core`.
+
+    `status` is the kernel's reason for the core, and `culprits` are the positions that it blames, or INIT.
+    """
 
     applies: bool
     witness: Words | None = None
     count: int = 0
     core: tuple[int, ...] = ()
-    sentence: str = ""
+    status: int = k.OK
+    culprits: tuple[int, ...] = ()
 
 
 def build_columns(
@@ -116,7 +124,9 @@ def decide(operations: Sequence[Operation], model: Model) -> Decision | None:
     core = [indexes[row] for row in answer.core]
     returned = [index for index in core if operations[index].returned]
     blocked = max(returned, key=lambda index: operations[index].return_rank, default=-1)
-    return Decision(Answer.NOT_LINEARIZABLE, NAME, core=core, sentence=answer.sentence, blocked=blocked)
+    culprits = [operations[indexes[row]] for row in answer.culprits if row >= 0]
+    sentence = _explain(answer.status, culprits, model.initial)
+    return Decision(Answer.NOT_LINEARIZABLE, NAME, core=core, sentence=sentence, blocked=blocked)
 
 
 def explain_contradiction(operations: Sequence[Operation], model: Model) -> str:
@@ -163,7 +173,7 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
     if status == k.OK:
         status = k.check_backward_zones(backwards, forwards, earliest, latest, major, minor, culprits)
     if status != k.OK:
-        pair = culprits[:2]
+        pair = culprits[:2] if status == k.OVERLAP else culprits[1::-1]  # the chain that begins first comes first
         ends = [end for chain in pair for end in (low[chain], high[chain])]
         return _build_core(columns, producer, observer, status, ends)
 
@@ -179,7 +189,7 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
 
 
 def _build_core(
-    columns: RegisterColumns, producer: Words, observer: Words, code: int, culprits: Iterable[int]
+    columns: RegisterColumns, producer: Words, observer: Words, code: int, culprits: Sequence[int]
 ) -> RegisterAnswer:
     """Return a negative answer whose core is the culprits and everything that they depend on.
 
@@ -187,7 +197,7 @@ def _build_core(
     effect.
     """
     if code == k.CAS_CYCLE:
-        culprits = _find_cas_cycle(columns, producer, next(iter(culprits)))
+        culprits = _find_cas_cycle(columns, producer, culprits[0])
     core = dict.fromkeys(index for index in culprits if index >= 0)
     waiting = list(core)
     while waiting:
@@ -202,7 +212,7 @@ def _build_core(
             if other >= 0 and other not in core:
                 core[other] = None
                 waiting.append(other)
-    return RegisterAnswer(applies=True, core=tuple(sorted(core)), sentence=SENTENCES[code])
+    return RegisterAnswer(applies=True, core=tuple(sorted(core)), status=code, culprits=tuple(culprits))
 
 
 def _find_cas_cycle(columns: RegisterColumns, producer: Words, operation: int) -> list[int]:
@@ -215,17 +225,32 @@ def _find_cas_cycle(columns: RegisterColumns, producer: Words, operation: int) -
     return path[path.index(operation) :]
 
 
-NEVER_WRITTEN_SENTENCE = ", but nothing had written that value"
-SENTENCES = {
-    k.NEVER_WRITTEN: NEVER_WRITTEN_SENTENCE,
-    k.CONSUMED_TWICE: ", but another cas had replaced the same value, which was there only once: a lost update",
-    k.CAS_CYCLE: ", but each of these cas needs a value that another one wrote, so none can come first",
-    k.CHAIN_ORDER: add_label(
-        ", but a value was seen after a cas had replaced it or a later operation had returned", AnomalyName.STALE_READ
-    ),
-    k.OVERLAP: ", but each of two values, written only once, was current both before and after the other",
-    k.NESTED: add_label(
-        ", but a value was written and seen only while another one, written only once, was current before and after",
-        AnomalyName.STALE_READ,
-    ),
-}
+def _explain(status: int, culprits: Sequence[Operation], initial: State) -> str:
+    """Return the clause that says how the culprits contradict each other, with their values."""
+    first, values = culprits[0], [format_value(value_after(op)) for op in culprits]
+    observed = format_value(cas_argument(first)[0]) if first.f == "cas" and first.status != "fail" else values[0]
+    if status == k.NEVER_WRITTEN:
+        return NEVER_WRITTEN_PREFIX + observed
+    if status == k.CONSUMED_TWICE:
+        return f", but {observed} was there only once, and both {values[0]} and {values[1]} replaced it: a lost update"
+    if status == k.CAS_CYCLE:
+        cycle = format_values(map(value_after, culprits))
+        return f", but each of {cycle} was written only by a cas that replaced another of them, so none can come first"
+    clauses = [describe_operation(op) for op in culprits]
+    if status == k.CHAIN_ORDER:
+        why = f"{values[1]} was there only once, before" if values[0] != values[1] else "nothing else wrote"
+        return add_label(f", but {clauses[1]} after {clauses[0]}, although {why} {values[0]}", AnomalyName.STALE_READ)
+    # What remains are the ends of two chains, each of which must precede the other. INIT is not among the culprits.
+    start = format_value(initial)
+    begin, end, other_begin, other_end = [f"the register began with {start}", *clauses][-4:]
+    values = [start, *values][-4:]
+    if culprits[-1].call_rank == culprits[-2].call_rank:
+        order, chains = f"{end} after {other_end}, which came after {begin}", [values[:2]]
+    else:
+        order, chains = f"{end} after {other_begin}, and {other_end} after {begin}", [values[:2], values[2:]]
+    why = " and ".join(
+        f"{one} was there only once" if one == other else f"cas leaves no room for a write between {one} and {other}"
+        for one, other in chains
+    )
+    sentence = f", but {order}, although {why}"
+    return add_label(sentence, AnomalyName.STALE_READ) if status == k.NESTED else sentence

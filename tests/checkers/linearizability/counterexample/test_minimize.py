@@ -126,7 +126,7 @@ def test_a_sentence_names_no_operation_that_is_not_in_the_window() -> None:
         assert violation.sentence.startswith(describe_operation(violation.blocked))
         why = violation.sentence.removeprefix(describe_operation(violation.blocked))
         assert why.startswith((" ", ",")), why
-        for mention in re.findall(r"(?:after|although) (process \d+ (?!had ).*?)(?:, and nothing|$)", why):
+        for mention in re.findall(r"(?:after|although) (process \d+ (?!had ).*?)(?:, (?:and|although|which) |$)", why):
             named += 1
             assert mention in window, violation.render()
         assert not re.search("squeezed|stage|zone|chain", violation.sentence)
@@ -165,7 +165,7 @@ def op(f: str, value: object, result: object, call: int, back: int, process: int
             "cas-register",
             [op("cas", (None, 1), None, 2, 6), op("cas", (None, 2), None, 3, 5, 1)],
             2,
-            "another cas had replaced the same value, which was there only once",
+            "null was there only once, and both 1 and 2 replaced it",
         ),
         (
             "cas-register",
