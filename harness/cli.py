@@ -34,35 +34,58 @@ from splitbrain.harness.errors import (
     needs_linux,
 )
 
-COMMANDS = {
-    "run": ("run:run_command", "Run one test: a workload under faults, then check the history."),
-    "init": ("init:init_command", "Write an adapter, a campaign plan and a CI workflow to start from."),
-    "try": ("try_system:try_command", "Smoke-test a system adapter."),
-    "check": ("check.command:check_command", "Check recorded histories from any source."),
-    "campaign": ("campaign:campaign_command", "Run every combination of options with many seeds."),
-    "runs": ("runs:runs_command", "List the stored runs."),
-    "show": ("show:show_command", "Show a stored run or campaign."),
-    "report": ("report:report_command", "Write an HTML report or an image of a run."),
-    "serve": ("serve:serve_command", "Browse the stored runs in a web interface."),
-    "gate": ("gate:gate_command", "Decide whether a campaign passes, for use in CI."),
-    "compare": ("compare:compare_command", "Compare the failures and performance of two campaigns."),
-    "merge": ("merge:merge_command", "Merge the shards of a campaign."),
-    "prune": ("prune:prune_command", "Remove old runs by age or total size."),
-    "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
-    "shrink": ("shrink:shrink_command", "Reduce a failing run to a few faults and operations."),
-    "export": ("export:export_command", "Export a run as a pytest regression test."),
-    "doctor": ("doctor:doctor_command", "Show what this machine can run, and what is missing."),
-    "nemesis": ("nemesis:nemesis_command", "List the faults."),
-    "systems": ("listings:systems_command", "List the systems that can be tested."),
-    "workloads": ("listings:workloads_command", "List the workloads and their checks."),
-    "mutants": ("listings:mutants_command", "List the deliberate bugs available in the built-in Raft."),
-    "heal": ("heal:heal_command", "Undo the faults and remove the nodes left by killed runs."),
-    "demo": ("demo:demo_command", "Test a correct Raft, then one with a deliberate bug."),
+_COMMANDS_BY_TASK = {
+    "Test a system": {
+        "init": ("init:init_command", "Write an adapter, a campaign plan and a CI workflow to start from."),
+        "try": ("try_system:try_command", "Smoke-test a system adapter."),
+        "run": ("run:run_command", "Run one test: a workload under faults, then check the history."),
+        "check": ("check.command:check_command", "Check recorded histories from any source."),
+        "demo": ("demo:demo_command", "Test a correct Raft, then one with a deliberate bug."),
+    },
+    "Run many tests": {
+        "campaign": ("campaign:campaign_command", "Run every combination of options with many seeds."),
+        "gate": ("gate:gate_command", "Decide whether a campaign passes, for use in CI."),
+        "compare": ("compare:compare_command", "Compare the failures and performance of two campaigns."),
+        "merge": ("merge:merge_command", "Merge the shards of a campaign."),
+    },
+    "Investigate a failure": {
+        "show": ("show:show_command", "Show a stored run or campaign."),
+        "report": ("report:report_command", "Write an HTML report or an image of a run."),
+        "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
+        "shrink": ("shrink:shrink_command", "Reduce a failing run to a few faults and operations."),
+        "export": ("export:export_command", "Export a run as a pytest regression test."),
+    },
+    "Manage stored runs": {
+        "runs": ("runs:runs_command", "List the stored runs."),
+        "serve": ("serve:serve_command", "Browse the stored runs in a web interface."),
+        "prune": ("prune:prune_command", "Remove old runs by age or total size."),
+    },
+    "List what is available": {
+        "systems": ("listings:systems_command", "List the systems that can be tested."),
+        "workloads": ("listings:workloads_command", "List the workloads and their checks."),
+        "nemesis": ("nemesis:nemesis_command", "List the faults."),
+        "mutants": ("listings:mutants_command", "List the deliberate bugs available in the built-in Raft."),
+    },
+    "Look after this machine": {
+        "doctor": ("doctor:doctor_command", "Show what this machine can run, and what is missing."),
+        "heal": ("heal:heal_command", "Undo the faults and remove the nodes left by killed runs."),
+    },
 }
+COMMANDS = {name: entry for commands in _COMMANDS_BY_TASK.values() for name, entry in commands.items()}
 """For each command: its `module:function`, and its summary in `splitbrain --help`."""
 
 _GC_THRESHOLD = 1_000_000
 """Allocations between garbage collections. There are few cycles, and the default of 700 slows simulations down."""
+
+
+class _Application(click.Group):
+    """A group whose help lists the commands by task instead of alphabetically."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, COMMANDS))
+        for task, commands in _COMMANDS_BY_TASK.items():
+            with formatter.section(task):
+                formatter.write_dl([(name.ljust(width), summary) for name, (_, summary) in commands.items()])
 
 
 def build_application(arguments: list[str]) -> click.Group:
@@ -73,7 +96,7 @@ def build_application(arguments: list[str]) -> click.Group:
     called = next((word for word in arguments if not word.startswith("-")), None)
     if called in COMMANDS and called != "check" and (reason := needs_linux()):
         raise UsageError(f"`splitbrain {called}` {reason}; only `splitbrain check` and simulate() work here")
-    return click.Group(
+    return _Application(
         "splitbrain",
         commands={
             name: build_command(load_command(location), name, summary)

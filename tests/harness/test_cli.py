@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -14,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import formats
-from splitbrain.harness.cli import call
+from splitbrain.harness.cli import COMMANDS, call
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.nemesis import FAULTS
@@ -161,6 +162,12 @@ def test_no_command_and_an_unknown_one(splitbrain):
     assert code == 0
     assert all(word in out for word in ("run", "check", "demo", "254"))
     assert err == ""
+
+
+def test_the_help_lists_each_command_once_and_begins_with_the_first_steps(splitbrain):
+    listed = re.findall(r"^  ([a-z]+)  ", splitbrain("--help")[1], re.MULTILINE)
+    assert listed[:3] == ["init", "try", "run"]
+    assert sorted(listed) == sorted(COMMANDS)
 
 
 LINE = '{"index":%d,"time":%d,"type":"%s","process":0,"f":"write","key":1,"value":5}\n'
