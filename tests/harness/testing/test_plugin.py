@@ -57,6 +57,18 @@ def test_a_failure_says_why_and_how_to_have_it_again(tried, pytester):
     assert "as recorded" in replayed.stdout
 
 
+@pytest.mark.parametrize(
+    "faults", ['nemesis="partition:leader", interval=1', 'scenario=["start partition:leader", "wait 2s"]']
+)
+def test_a_failing_run_has_its_reports_and_the_output_names_the_page(tried, pytester, faults):
+    marker = f'nodes=3, {faults}, time_limit=3, rate=100, mutant="C1", seeds=[2]'
+    result = tried(one(marker), "--splitbrain-store", str(pytester.path / "store"))
+    result.assert_outcomes(failed=1)
+    (page,) = {path.resolve() for path in pytester.path.glob("store/*/*/report.html")}
+    assert str(page) in result.stdout.str()
+    assert page.with_name("report.txt").read_text().splitlines()[-1].startswith("invalid")
+
+
 @pytest.mark.slow
 def test_without_docker_it_is_skipped_with_the_reason(tried):
     result = tried(one('env="docker", seeds=[1]'))
