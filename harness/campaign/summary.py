@@ -17,7 +17,7 @@ class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
     """One run in a campaign's summary.
 
     `other_signatures` are the signatures of the violations after the first. `same_check_signatures` are those among
-    them that come from the same check as `signature`.
+    them that come from the same check as `signature`. `point` is the last crash point before a failure.
     """
 
     run: str
@@ -30,6 +30,8 @@ class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):
     ended: str
     other_signatures: tuple[str, ...] = ()
     same_check_signatures: tuple[str, ...] = ()
+    profile: str | None = None
+    point: str | None = None
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -71,6 +73,8 @@ def summarise(campaign: CampaignDirectory, planned: int, rows: Sequence[Row], mi
                 same_check_signatures=tuple(
                     str(other) for other in row.signatures[1:] if other.checker == row.signatures[0].checker
                 ),
+                profile=row.profile,
+                point=row.crash_point,
             )
             for row in rows
         ],

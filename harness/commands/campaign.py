@@ -360,7 +360,7 @@ def _report_results(
         decision = {} if result is None else {"gate": result.decision}
         terminal.document({**msgspec.to_builtins(summary), **decision})
     else:
-        terminal.lines(render_summary(summary))
+        terminal.lines(render_summary(summary, with_failures=result is None))  # the gate lists them
         terminal.verdict(summary.verdict, format_verdict_line(summary))
     if gate_runner is None or result is None:
         return summary.verdict.exit_code

@@ -203,7 +203,7 @@ class GateRunner:
             try:
                 to.mkdir(parents=True, exist_ok=True)
                 if kind == "images":
-                    for image in save_images(result.campaign.store, result.decision.failures, to):
+                    for image in save_images(result.campaign.store, result.decision.listed_failures, to):
                         self._terminal.say(f"wrote {image}")
                     continue
                 replace_file(path, _render_report(kind, result, self.accepted).encode(errors="replace"))
@@ -219,7 +219,7 @@ class GateRunner:
         if path is None:
             return
         self._terminal.runner_commands(github.render_annotations(result.decision))
-        counterexamples = examples.explain_failures(result.campaign.store, result.decision.failures)
+        counterexamples = examples.explain_failures(result.campaign.store, result.decision.listed_failures)
         report = markdown.render_gate_report(
             result.campaign.name, result.decision, counterexamples, self._options.artefact
         )
@@ -276,7 +276,7 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
         )
     if kind == "markdown":
         return markdown.render_gate_report(
-            name, decision, examples.explain_failures(result.campaign.store, decision.failures)
+            name, decision, examples.explain_failures(result.campaign.store, decision.listed_failures)
         )
     document = {"campaign": name, **msgspec.to_builtins(decision)}
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"

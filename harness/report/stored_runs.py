@@ -8,7 +8,7 @@ from pathlib import Path
 
 from splitbrain.checkers.models import name_promise
 from splitbrain.harness.campaign.coverage import sum_points
-from splitbrain.harness.escape import terminal
+from splitbrain.harness.escape import short, terminal
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
@@ -21,9 +21,10 @@ from splitbrain.harness.systems.program import describe_programs
 _MAX_FAULTS_SHOWN = 6
 _MAX_DETAILS_SHOWN = 5
 _MAX_LOST_FILES_SHOWN = 4
+_MAX_SETTINGS_LENGTH = 500
 _KEEPS_LABELS = {"all": "all files", "results": "results only", "row": "row only"}
 
-COLUMNS = ("began", "verdict", "seconds", "cell", "seed", "version", "run", "signature or reason")
+COLUMNS = ("began", "verdict", "seconds", "cell", "seed", "system version", "splitbrain", "run", "signature or reason")
 
 
 def render_run_details(store: Path, row: Row, results: SavedResults | None) -> list[str]:
@@ -33,10 +34,11 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
     """
     lines = [
         f"run            {store / row.run}",
-        f"tested         {row.cell.tested}",
+        f"tested         {row.cell.tested}" + (f", version {row.system_version}" if row.system_version else ""),
         *(f"program        {program}" for program in describe_programs(results.programs if results else {})),
         f"cell           {row.cell}, seed {row.seed}",
-        f"began          {_format_timestamp(row.began)}, took {row.seconds:.1f} s, version {row.version or 'unknown'}",
+        *([f"drawn settings {drawn}"] if (drawn := read_drawn_settings(store, row)) else []),
+        f"began          {_format_timestamp(row.began)}, took {row.seconds:.1f} s, splitbrain {row.version or '?'}",
         *([f"campaign       {row.campaign}"] if row.campaign else []),
         f"verdict        {row.verdict}: {row.reason}",
         *(f"signature      {signature}" for signature in row.failures if signature),
@@ -50,6 +52,13 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
     ]
     details = [check.detail.splitlines()[:20] for check in results.checks.values() if check.detail] if results else []
     return list(map(terminal, [*lines, *(line for detail in details[:_MAX_DETAILS_SHOWN] for line in detail)]))
+
+
+def read_drawn_settings(store: Path, row: Row) -> str:
+    """Return the settings that the run has beyond those of its cell. Those of `--tuning random` are not stored."""
+    given = (row.cell.tuning or "").split(",")
+    settings = (read_test(store / row.run).tuning or "").split(",")
+    return short(",".join(setting for setting in settings if setting not in given), _MAX_SETTINGS_LENGTH)
 
 
 def _render_checks(directory: Path, row: Row, results: SavedResults | None) -> list[str]:
@@ -133,7 +142,7 @@ def format_table_row(row: Row) -> tuple[str, ...]:
             str(row.cell),
             "" if row.seed is None else str(row.seed),
         ),
-        *(row.version, row.run, explanation),
+        *(row.tested_version, row.version, row.run, explanation),
     )
     return tuple(map(terminal, texts))
 

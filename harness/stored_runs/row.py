@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import Annotated, Literal
@@ -11,6 +12,7 @@ import msgspec
 from splitbrain.checkers.metrics import Statistics
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.legacy import Spellings
@@ -139,6 +141,18 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         return self.signatures or (self.signature,)
 
     @property
+    def crash_point(self) -> str | None:
+        """The last crash point before a failure. Only some signatures have it, but every reason names it."""
+        shapes = (signature.shape for signature in self.failures if signature and signature != without_point(signature))
+        match = re.search(r"The last crash point was `([^`]*)`", self.reason)
+        return next(shapes, match and match[1])
+
+    @property
+    def tested_version(self) -> str:
+        """The version of the system, or "" if it is unknown. The built-in Raft has that of splitbrain."""
+        return self.system_version or (self.version if self.cell.system == OPTIONS["system"].default else "")
+
+    @property
     def may_hide_failure(self) -> bool:
         """Whether the run crashed, and may have found a violation that was lost with its results."""
         if self.verdict is not Outcome.CRASH:
@@ -151,6 +165,13 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     def cell_and_seed(self) -> tuple[Cell, int | None]:
         """The key that identifies repeated runs of the same test."""
         return self.cell, self.seed
+
+
+def without_point(signature: Signature | None) -> Signature | None:
+    """Return the signature without the crash point that `checks.points.name_point` gave it. Only for display."""
+    if signature and signature.checker in ("recovery", "exits") and signature.shape.startswith(("before ", "after ")):
+        return Signature(signature.checker, signature.rule)
+    return signature
 
 
 def count_outcomes(rows: Iterable[Row]) -> dict[str, int]:

@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.campaign.coverage import measure_coverage
 from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, AcceptedFailure, Baseline
-from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
+from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailure, group_failures, list_failures
 from splitbrain.harness.campaign.gate.legacy import count_required_faults
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
@@ -77,6 +77,18 @@ class GateDecision(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def passed(self) -> bool:
         return self.verdict is Verdict.VALID
+
+    @property
+    def listed_failures(self) -> list[ListedFailure]:
+        return list_failures(self.failures)
+
+    @property
+    def headline(self) -> str:
+        """`statement`, unless runs failed: a bound on their rate would then read like good news."""
+        if not (invalid := self.counts["invalid"]):
+            return self.statement
+        kinds = len({failure.title for failure in self.listed_failures})
+        return f"{invalid} of {sum(self.counts.values())} runs failed" + (f", in {kinds} ways" if kinds > 1 else "")
 
 
 def evaluate_gate(

@@ -8,7 +8,7 @@ import msgspec
 
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
-from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row
+from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, without_point
 
 
 class FailureGroup(msgspec.Struct, frozen=True):
@@ -16,7 +16,8 @@ class FailureGroup(msgspec.Struct, frozen=True):
     earliest.
 
     One bug often fails several checks, so a run is grouped only under the first check that has new failures. `also`
-    lists the failures of the run's other checks that the baseline does not accept.
+    lists the failures of the run's other checks that the baseline does not accept. `profiles` and `points` are
+    those of `--nemesis explore` and the last crash points in these runs.
     """
 
     signature: Signature | None
@@ -24,6 +25,8 @@ class FailureGroup(msgspec.Struct, frozen=True):
     known: bool
     example: Row
     also: Sequence[Signature] = ()
+    profiles: Sequence[str] = ()
+    points: Sequence[str] = ()
 
     @property
     def title(self) -> str:
@@ -52,10 +55,43 @@ def group_failures(rows: Iterable[Row], is_known: Callable[[Row, Signature | Non
             known,
             example=min(group, key=lambda row: (row.began, row.run)),
             also=() if known else sorted(also[signature]),
+            profiles=sorted({row.profile for row in group if row.profile}),
+            points=sorted({point for row in group if (point := row.crash_point)}),
         )
         for (signature, known), group in groups.items()
     ]
     return sorted(failures, key=lambda failure: (failure.known, -failure.count, str(failure.signature)))
+
+
+class ListedFailure(FailureGroup, frozen=True):
+    """The groups whose `signatures` differ only in their crash point, as one. `signature` is that of `example`."""
+
+    signatures: Sequence[Signature | None] = ()
+
+    @property
+    def title(self) -> str:
+        return str(without_point(self.signature) or super().title)
+
+
+def list_failures(failures: Iterable[FailureGroup]) -> list[ListedFailure]:
+    """Return the failures as people see them. Decisions use the groups, since another point may be another bug."""
+    kinds: dict[tuple[Signature | None, bool], list[FailureGroup]] = {}
+    for failure in sorted(failures, key=lambda failure: (failure.example.began, failure.example.run)):
+        kinds.setdefault((without_point(failure.signature), failure.known), []).append(failure)
+    listed = [
+        ListedFailure(
+            groups[0].signature,
+            sum(group.count for group in groups),
+            known,
+            groups[0].example,
+            also=sorted({without_point(other) or other for group in groups for other in group.also}),
+            profiles=sorted({profile for group in groups for profile in group.profiles}),
+            points=sorted({point for group in groups for point in group.points}),
+            signatures=[group.signature for group in groups],
+        )
+        for (_, known), groups in kinds.items()
+    ]
+    return sorted(listed, key=lambda failure: (failure.known, -failure.count, str(failure.signature)))
 
 
 def _filter_first_check(signatures: Sequence[Signature | None]) -> list[Signature | None]:
@@ -65,31 +101,31 @@ def _filter_first_check(signatures: Sequence[Signature | None]) -> list[Signatur
 
 
 class FailureVersions(msgspec.Struct, frozen=True):
-    """The first version with a failure, and the latest earlier version that had a valid run of the same cell."""
+    """The system's first version with a failure, or "", and the latest earlier one with a valid run of that cell."""
 
     first_bad: str
     last_good: str | None
 
 
-def find_failure_versions(signature: Signature | None, history: Sequence[Row]) -> FailureVersions | None:
-    """Find the version that introduced a failure among the rows in `history`. Return None if no row has the failure."""
+def find_failure_versions(signatures: Sequence[Signature | None], history: Sequence[Row]) -> FailureVersions | None:
+    """Find the version that introduced any of the signatures in `history`. Return None if no row has one."""
     counted = sorted((row for row in history if row.verdict in FINISHED_OUTCOMES), key=lambda row: row.began)
-    first = next((row for row in counted if signature in row.failures), None)
+    first = next((row for row in counted if any(signature in row.failures for signature in signatures)), None)
     if first is None:
         return None
     good = [
-        row.version
+        row.tested_version
         for row in counted
         if row.began < first.began
         and row.cell == first.cell
         and row.verdict is Outcome.VALID
-        and row.version != first.version
+        and row.tested_version not in ("", first.tested_version)
     ]
-    return FailureVersions(first.version, good[-1] if good else None)
+    return FailureVersions(first.tested_version, good[-1] if good else None)
 
 
 class RepeatedTest(msgspec.Struct, frozen=True):
-    """A cell and seed that one version ran several times, with the numbers of runs and of invalid runs."""
+    """A cell and seed that one `version` of the system ran several times, with the numbers of all and invalid runs."""
 
     cell: Cell
     seed: int | None
@@ -105,16 +141,16 @@ class RepeatedTest(msgspec.Struct, frozen=True):
 
 
 def find_repeated_tests(rows: Iterable[Row]) -> list[RepeatedTest]:
-    """Return the tests that one version has run several times with a conclusive outcome."""
-    rows_by_test: dict[tuple[Cell, int | None, str], list[Row]] = {}
+    """Return the tests that had several conclusive runs with the same versions of splitbrain and of the system."""
+    rows_by_test: dict[tuple[Cell, int | None, str, str], list[Row]] = {}
     for row in rows:
         if row.verdict.conclusive:
-            rows_by_test.setdefault((*row.cell_and_seed, row.version), []).append(row)
+            rows_by_test.setdefault((*row.cell_and_seed, row.tested_version, row.version), []).append(row)
     return [
         RepeatedTest(
             cell, seed, version, len(test_rows), sum(row.verdict is Outcome.INVALID for row in test_rows), test_rows[0]
         )
-        for (cell, seed, version), test_rows in rows_by_test.items()
+        for (cell, seed, version, _), test_rows in rows_by_test.items()
         if len(test_rows) > 1
     ]
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from splitbrain.harness.campaign.audit import Audit, audit_campaign
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.find import list_campaigns
-from splitbrain.harness.campaign.gate.failures import FailureGroup, find_failure_versions
+from splitbrain.harness.campaign.gate.failures import ListedFailure, find_failure_versions
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs.catalogue import CampaignCounts, Catalogue, Filter
 from splitbrain.harness.stored_runs.row import Row
@@ -52,9 +52,10 @@ def _find_previous_campaign(campaign: CampaignDirectory, plan: str) -> tuple[str
     return None, []
 
 
-def describe_first_bad_version(failure: FailureGroup, history: Sequence[Row]) -> str:
-    """Return the first version with a failure, and the last one without it."""
-    versions = find_failure_versions(failure.signature, history)
-    if versions is None:
-        return "unknown"
+def describe_first_bad_version(failure: ListedFailure, history: Sequence[Row]) -> str:
+    """Return the first version of the system with a failure, and the last one without it."""
+    system = failure.example.cell.system
+    versions = find_failure_versions(failure.signatures, [row for row in history if row.cell.system == system])
+    if versions is None or not versions.first_bad:
+        return "unknown (the run has no version of the system)"
     return versions.first_bad + (f" (good: {versions.last_good})" if versions.last_good else "")

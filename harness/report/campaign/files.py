@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from pathlib import Path
 
 from splitbrain.harness.campaign.coverage import measure_coverage
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
-from splitbrain.harness.campaign.gate.failures import FailureGroup, count_flaky
+from splitbrain.harness.campaign.gate.failures import ListedFailure, count_flaky
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.report.campaign.earlier import describe_first_bad_version, load_campaign_history
@@ -18,7 +19,9 @@ from splitbrain.harness.report.campaign.markdown import (
     render_table,
 )
 from splitbrain.harness.report.campaign.page import render_campaign_page
+from splitbrain.harness.report.campaign.text import describe_versions
 from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
+from splitbrain.harness.report.stored_runs import read_drawn_settings
 from splitbrain.harness.store import replace_file
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
@@ -29,9 +32,8 @@ def write_campaign_reports(campaign: CampaignDirectory) -> None:
     with catalogue.open_catalogue(campaign.store) as index:
         index.refresh()
         history = load_campaign_history(campaign, index)
-    text = render_campaign_report(
-        campaign.name, history.audit.rows, history.previous_rows, history.all_rows, history.audit.planned.missing
-    )
+    rows, missing = history.audit.rows, history.audit.planned.missing
+    text = render_campaign_report(campaign.name, rows, history.previous_rows, history.all_rows, missing, campaign.store)
     for path, content in ((campaign.report, text), (campaign.page, render_campaign_page(history))):
         try:
             replace_file(path, content.encode(errors="backslashreplace"))
@@ -40,23 +42,34 @@ def write_campaign_reports(campaign: CampaignDirectory) -> None:
 
 
 def render_campaign_report(
-    name: str, rows: Sequence[Row], previous: Sequence[Row], history: Sequence[Row], missing: Sequence[str] = ()
+    name: str,
+    rows: Sequence[Row],
+    previous: Sequence[Row],
+    history: Sequence[Row],
+    missing: Sequence[str] = (),
+    store: Path | None = None,
 ) -> str:
     """Render the Markdown report on a campaign's rows.
 
     `previous` has the rows of the preceding campaign. `history` has the store's rows in the cells of both campaigns,
-    including `rows`. A failure is known if any earlier row in `history` has it.
+    including `rows`. A failure is known if any earlier row in `history` has it. `store` has the drawn settings.
     """
     began = min((row.began for row in rows), default=0.0)
     comparison = compare_campaigns([row for row in history if row.began < began], rows)
     counts = ", ".join(f"{count} {kind}" for kind, count in count_outcomes(rows).items())
     tested = ", ".join(dict.fromkeys(row.cell.tested for row in rows)) or "nothing"
     lines = [f"# {escape(name)}", "", f"{len(rows)} runs: {counts}. Tested: {escape(tested)}.", ""]
+    lines += [escape(describe_versions(rows)), ""]
     coverage = measure_coverage(rows)
     lines += [line for note in format_notes(describe_campaign_coverage(coverage)) for line in (escape(note), "")]
     lines += render_section("Missing", [f"- {escape(message)}" for message in missing]) if missing else []
-    lines += _render_failures("New failures", comparison.new, history) or ["No new failure.", ""]
-    lines += _render_failures("Known failures", comparison.known, history)
+    columns: dict[str, Callable[[ListedFailure], str]] = {
+        "first bad version": lambda failure: describe_first_bad_version(failure, history),
+        "drawn settings": lambda failure: read_drawn_settings(store, failure.example) if store else "",
+    }
+    new, known = (render_failure_table(failures, columns) for failures in (comparison.new, comparison.known))
+    lines += render_section("New failures", new) if comparison.new else ["No new failure.", ""]
+    lines += render_section("Known failures", known) if comparison.known else []
     lines += render_changes(compare_campaigns(previous, rows))
     flaky, repeated = count_flaky(history)
     share = f" ({100 * flaky / repeated:.1f} %)" if repeated else ""
@@ -64,14 +77,3 @@ def render_campaign_report(
     for table in build_point_tables(coverage):
         lines += render_section(escape(table.title), render_table(table.columns, table.rows))
     return "\n".join(lines)
-
-
-def _render_failures(title: str, failures: Sequence[FailureGroup], history: Sequence[Row]) -> list[str]:
-    return (
-        render_section(
-            title,
-            render_failure_table(failures, [describe_first_bad_version(failure, history) for failure in failures]),
-        )
-        if failures
-        else []
-    )

@@ -23,7 +23,7 @@ def render_annotations(decision: GateDecision) -> list[str]:
     """Return workflow commands for the worst errors: new failures by frequency, then other findings."""
     errors = [
         (f"{failure.count} x {failure.title}", f"{failure.example.reason}\n{failure.example.command}")
-        for failure in decision.failures
+        for failure in decision.listed_failures
         if not failure.known
     ]
     findings = [

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from splitbrain.harness.campaign.gate.compare import CellSlowdown, Comparison
 from splitbrain.harness.campaign.gate.decision import GateDecision
-from splitbrain.harness.campaign.gate.failures import FailureGroup
+from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailure, list_failures
 from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.escape import terminal
-from splitbrain.harness.report.campaign.text import describe_tested
+from splitbrain.harness.report.campaign.text import describe_conditions, describe_tested, list_findings
 
 
 def render_gate_report(
@@ -24,9 +24,9 @@ def render_gate_report(
     status = "passed" if decision.passed else "not passed"
     counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
     lines = [f"# {escape(name)}: gate {status} ({decision.verdict})", "", escape(describe_tested(decision)), ""]
-    lines += [f"{escape(decision.statement)}.", "", f"Runs: {counts}.", ""]
+    lines += [f"{escape(decision.headline)}.", "", f"Runs: {counts}.", ""]
     lines += render_section("Failures", render_failure_table(decision.failures)) if decision.failures else []
-    for number, failure in enumerate(decision.failures, 1):
+    for number, failure in enumerate(decision.listed_failures, 1):
         if number in explanations:
             lines += [f"### {number}. {escape(failure.title)}", "", *render_code_block(explanations[number]), ""]
     if decision.unused:
@@ -36,8 +36,7 @@ def render_gate_report(
     lines += [line for notice in decision.notices for line in (f"{escape(notice)}.", "")]
     if artefact and decision.failures:
         lines += [f"The artefact {escape(artefact)} has an image of each, and the pages of all runs.", ""]
-    checks = [[finding.check, finding.verdict.value, finding.reason] for finding in decision.findings]
-    lines += render_section("Checks", render_table(["check", "verdict", "reason"], checks))
+    lines += render_section("Checks", render_table(["check", "verdict", "reason"], list_findings(decision)))
     return "\n".join(lines)
 
 
@@ -63,20 +62,28 @@ def render_section(title: str, lines: Sequence[str]) -> list[str]:
     return [f"## {title}", "", *lines, ""]
 
 
-def render_failure_table(failures: Sequence[FailureGroup], versions: Sequence[str] | None = None) -> list[str]:
-    """Render a table with a row for each kind of failure. `versions` gives the first bad version of each."""
+def render_failure_table(
+    failures: Sequence[FailureGroup], columns: Mapping[str, Callable[[ListedFailure], str]] = {}
+) -> list[str]:
+    """Render a table with a row for each kind of failure. `columns` are further ones; an empty one is left out."""
+    listed = list_failures(failures)
     headers = ["failure", "runs", "known", "seed", "run", "to run again"]
     rows = [
         [
             *(failure.title, str(failure.count), "yes" if failure.known else "no"),
             *(str(failure.example.seed), failure.example.run, failure.example.command),
         ]
-        for failure in failures
+        for failure in listed
     ]
-    if versions is not None:
-        headers.append("first bad version")
-        rows = [[*row, version] for row, version in zip(rows, versions, strict=True)]
+    for header, describe in {**columns, "found with": _join_conditions}.items():
+        if any(cells := [describe(failure) for failure in listed]):
+            headers.append(header)
+            rows = [[*row, cell] for row, cell in zip(rows, cells, strict=True)]
     return render_table(headers, rows)
+
+
+def _join_conditions(failure: ListedFailure) -> str:
+    return "; ".join(describe_conditions(failure.profiles, failure.points))
 
 
 def render_code_block(lines: Sequence[str]) -> list[str]:

@@ -14,12 +14,17 @@ from urllib.parse import quote
 
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gate
-from splitbrain.harness.campaign.gate.failures import FailureGroup, find_repeated_tests
+from splitbrain.harness.campaign.gate.failures import ListedFailure, find_repeated_tests, list_failures
 from splitbrain.harness.campaign.summary import summarise
 from splitbrain.harness.escape import shell
 from splitbrain.harness.options import OPTIONS, format_value
 from splitbrain.harness.report.campaign.earlier import CampaignHistory, describe_first_bad_version
-from splitbrain.harness.report.campaign.text import explain_verdict
+from splitbrain.harness.report.campaign.text import (
+    describe_conditions,
+    describe_versions,
+    explain_verdict,
+    list_findings,
+)
 from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
 from splitbrain.harness.report.html import (
     Table,
@@ -31,6 +36,7 @@ from splitbrain.harness.report.html import (
     render_table_section,
 )
 from splitbrain.harness.report.shrink import render_shrunk_run
+from splitbrain.harness.report.stored_runs import read_drawn_settings
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 from splitbrain.harness.stored_runs.catalogue import CampaignCounts
@@ -65,7 +71,7 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> 
         title=f"{history.campaign.name}: {summary.verdict}",
         verdict=summary.verdict,
         heading=explain_verdict(summary),
-        sentence=f"{decision.statement[:1].upper()}{decision.statement[1:]}.",
+        sentence="" if decision.failures else f"{decision.statement[:1].upper()}{decision.statement[1:]}.",
         notes=[_describe_campaign(history, plan.name), *format_notes(describe_campaign_coverage(summary.coverage))],
         commands=_suggest_commands(history),
         main="".join([*_render_sections(history, decision, url_for), *point_tables]),
@@ -76,12 +82,11 @@ def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> 
 def _describe_campaign(history: CampaignHistory, plan: str) -> str:
     """Return a note with the tested systems, the plan, the start time, the run count and the versions."""
     rows = history.audit.rows
-    versions = ", ".join(dict.fromkeys(row.version for row in rows if row.version)) or "unknown"
     began = datetime.fromtimestamp(history.audit.definition.began).strftime("%Y-%m-%d %H:%M")
     state = "" if history.audit.planned.finished else " It has not ended yet."
     tested = ", ".join(dict.fromkeys(cell.tested for cell in history.audit.definition.cells))
-    runs = f"{len(rows)} of {history.audit.planned.runs} runs, version {versions}"
-    return f"Tested: {tested}. Plan {plan}, begun {began}, {runs}.{state}"
+    runs = f"{len(rows)} of {history.audit.planned.runs} runs"
+    return f"Tested: {tested}. {describe_versions(rows)} Plan {plan}, begun {began}, {runs}.{state}"
 
 
 def _suggest_commands(history: CampaignHistory) -> list[tuple[str, str]]:
@@ -95,10 +100,8 @@ def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: 
     """Yield the page's sections, some of them empty. A failure is known if an earlier run in the store has it."""
     rows, began = history.audit.rows, min((row.began for row in history.audit.rows), default=0.0)
     comparison = compare_campaigns([row for row in history.all_rows if row.began < began], rows)
-    yield render_section("New failures", *(_render_failure(failure, history, url_for) for failure in comparison.new))
-    yield render_section(
-        "Known failures", *(_render_failure(failure, history, url_for) for failure in comparison.known)
-    )
+    for title, failures in (("New failures", comparison.new), ("Known failures", comparison.known)):
+        yield render_section(title, *(_render_failure(one, history, url_for) for one in list_failures(failures)))
     yield render_section("Missing", _render_list(history.audit.planned.missing))
     yield render_section("All runs", _render_matrix(history.audit.definition.cells, rows, url_for))
     yield _render_changes(history, url_for)
@@ -112,26 +115,25 @@ def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: 
     axes = _find_varied_axes(history.audit.definition.cells)
     yield render_section("The slowest runs", _render_slowest_runs(rows, axes, url_for))
     yield render_section("Seeds with changing verdicts", _render_flaky_tests(history, url_for))
-    checks = [(finding.check, finding.verdict.value, finding.reason) for finding in decision.findings]
-    yield render_table_section(Table("Checks of the gate", ("check", "verdict", "reason"), checks))
+    yield render_table_section(Table("Checks of the gate", ("check", "verdict", "reason"), list_findings(decision)))
 
 
-def _render_failure(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
+def _render_failure(failure: ListedFailure, history: CampaignHistory, url_for: Link) -> str:
     """Render a kind of failure: its earliest run, first bad version and shrunk run, and links to its other runs."""
     example = failure.example
     first_bad_version = describe_first_bad_version(failure, history.all_rows)
     others = [
-        row
-        for row in history.audit.rows
-        if row.verdict is Outcome.INVALID and failure.signature in row.failures and row.run != example.run
+        row for row in history.audit.rows if row.run != example.run and set(row.failures) & set(failure.signatures)
     ]
+    drawn = read_drawn_settings(history.campaign.store, example)
     return (
         f'<section class="evidence"><h3><span class="count">{failure.count} &times;</span> '
         f"{escape_html(failure.title)}</h3>"
         f"<p>{escape_html(example.reason if failure.signature == example.signature else _SECONDARY_VIOLATION_NOTE)}</p>"
         f'<p><a href="{escape_html(url_for(example.run))}">See seed {escape_html(example.seed)}</a> '
-        f"of {escape_html(example.cell)}. "
+        f"of {escape_html(example.cell)}{escape_html(drawn and f', with the drawn settings {drawn}')}. "
         f'<span class="note">First bad version: {escape_html(first_bad_version)}.</span></p>'
+        + _render_list(describe_conditions(failure.profiles, failure.points))
         + _render_shrunk_run(failure, history, url_for)
         + (f"<p>The other runs:</p>{_render_marks(others[:_MAX_LINKS], url_for)}" if others else "")
         + render_commands([("run again", example.command)] if example.command else [])
@@ -139,7 +141,7 @@ def _render_failure(failure: FailureGroup, history: CampaignHistory, url_for: Li
     )
 
 
-def _render_shrunk_run(failure: FailureGroup, history: CampaignHistory, url_for: Link) -> str:
+def _render_shrunk_run(failure: ListedFailure, history: CampaignHistory, url_for: Link) -> str:
     """Render the shrunk run of the failure's example, with a link. Empty if it was not shrunk."""
     example = failure.example
     lines = "\n".join(map(escape_html, render_shrunk_run(history.campaign.store / example.run, failure.signature)))
@@ -154,9 +156,9 @@ def _render_changes(history: CampaignHistory, url_for: Link) -> str:
     comparison = compare_campaigns(history.previous_rows, history.audit.rows)
     kinds = {"new": comparison.new, "gone": comparison.gone, "not run this time": comparison.not_run}
     rows = [
-        [change, escape_html(failure.title), str(failure.count)]
+        [change, escape_html("; ".join([failure.title, *describe_conditions((), failure.points)])), str(failure.count)]
         for change, failures in kinds.items()
-        for failure in failures
+        for failure in list_failures(failures)
     ]
     rows += [
         [
@@ -203,12 +205,12 @@ def _render_flaky_tests(history: CampaignHistory, url_for: Link) -> str:
         [
             f'<a href="{escape_html(url_for(test.example.run))}">{escape_html(test.seed)}</a>',
             f"{test.invalid} of {test.runs}",
-            escape_html(test.version),
+            escape_html(test.version or "unknown"),
             escape_html(test.cell),
         ]
         for test in flaky[:_MAX_FLAKY_TESTS]
     ]
-    return render_table(("seed", "invalid", "version", "test"), cells) if cells else ""
+    return render_table(("seed", "invalid", "system version", "test"), cells) if cells else ""
 
 
 def _render_list(items: Sequence[str]) -> str:

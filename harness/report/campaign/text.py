@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.decision import GateDecision, join_truncated
 from splitbrain.harness.campaign.summary import RunSummary, Summary
-from splitbrain.harness.escape import terminal
+from splitbrain.harness.escape import short, terminal
 from splitbrain.harness.report.coverage import describe_campaign_coverage, format_lines
+from splitbrain.harness.stored_runs.row import MAX_POINT_LENGTH, Row
 from splitbrain.harness.stored_runs.times import format_time
 
 _MAX_MISSING_SHOWN = 10
 _MAX_CRASHES_SHOWN = 10
+_MAX_NAMES_SHOWN = 20
 
 
-def render_summary(summary: Summary) -> list[str]:
+def render_summary(summary: Summary, with_failures: bool = True) -> list[str]:
     """Return the lines for each kind of failure, crashes, missing runs, the coverage and the counts.
 
     `format_verdict_line` renders the verdict.
     """
-    failures = [
-        line for signature, runs in _group_by_signature(summary.runs) for line in _render_failure(signature, runs)
-    ]
+    groups = _group_by_signature(summary.runs) if with_failures else []
+    failures = [line for signature, runs in groups for line in _render_failure(signature, runs)]
     crashes = [f"{run.ended}: {run.run}" for run in summary.runs if run.verdict == "crash"][:_MAX_CRASHES_SHOWN]
     missing = [f"missing        {line}" for line in summary.missing[:_MAX_MISSING_SHOWN]]
     if len(summary.missing) > _MAX_MISSING_SHOWN:
@@ -60,9 +61,10 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
     """Render the failures, the findings and the decision. `shrunk` maps runs to their shrunk timelines."""
     failures = [
         line
-        for failure in decision.failures
+        for failure in decision.listed_failures
         for line in (
             f"{failure.count} x {failure.title}{' (known)' if failure.known else ''}",
+            *(f"    {line}" for line in describe_conditions(failure.profiles, failure.points)),
             *(f"    also in these runs: {signature}" for signature in failure.also),
             f"    first in {failure.example.run}; to run again: {failure.example.command}",
             *(f"    {line}" for line in shrunk.get(failure.example.run, ()) if not failure.known),
@@ -70,14 +72,41 @@ def render_gate(name: str, decision: GateDecision, shrunk: Mapping[str, Sequence
     ]
     unused = [f"accepted, but did not occur: {entry}" for entry in decision.unused]
     width = max(len(finding.check) for finding in decision.findings)
-    findings = [f"{finding.check:<{width}}  {finding.verdict}: {finding.reason}" for finding in decision.findings]
+    findings = [f"{check:<{width}}  {verdict}: {reason}" for check, verdict, reason in list_findings(decision)]
     status = "passed" if decision.passed else f"not passed ({decision.verdict})"
     known = decision.counts["invalid"] - decision.new_failures
     known_note = f"; {known} known failures" if known else ""
     unmet = [finding.check for finding in decision.findings if finding.verdict is not Verdict.VALID]
     unmet_note = f"; not met: {', '.join(unmet)}" if unmet else ""
-    last = f"gate {status}: {name}: {decision.statement}{known_note}{unmet_note}"
+    last = f"gate {status}: {name}: {decision.headline}{known_note}{unmet_note}"
     return list(map(terminal, [describe_tested(decision), *failures, *unused, *findings, last]))
+
+
+def list_findings(decision: GateDecision) -> list[tuple[str, str, str]]:
+    """Return the check, verdict and reason of each finding, for a report that has already listed the failures."""
+    new = {("failures", Verdict.INVALID): f"runs with a failure that no baseline accepts: {decision.new_failures}"}
+    return [(one.check, one.verdict.value, new.get((one.check, one.verdict), one.reason)) for one in decision.findings]
+
+
+def describe_conditions(profiles: Iterable[str | None], points: Iterable[str | None]) -> list[str]:
+    """Return a line each for the profiles and the crash points with which a failure occurred, if there are any."""
+    lines = []
+    for label, separator, values in (("profile", ", ", profiles), ("crash point", "; ", points)):
+        if names := sorted(set(filter(None, values))):
+            more = [f"and {len(names) - _MAX_NAMES_SHOWN} more"] if len(names) > _MAX_NAMES_SHOWN else []
+            shown = [short(name, MAX_POINT_LENGTH) for name in names[:_MAX_NAMES_SHOWN]]
+            lines.append(f"{label}{'s' * (len(names) > 1)}: {separator.join([*shown, *more])}")
+    return lines
+
+
+def describe_versions(rows: Sequence[Row]) -> str:
+    """Return a sentence on the versions of each tested system, and one on those of splitbrain."""
+    versions: dict[str, set[str]] = {}
+    for name, version in [(r.cell.tested, r.tested_version) for r in rows] + [("splitbrain", r.version) for r in rows]:
+        versions.setdefault(name, set()).add(version)
+    return " ".join(
+        f"Version of {name}: {', '.join(sorted(found - {''})) or 'unknown'}." for name, found in versions.items()
+    )
 
 
 def describe_tested(decision: GateDecision) -> str:
@@ -89,17 +118,26 @@ def describe_tested(decision: GateDecision) -> str:
 
 
 def _group_by_signature(runs: Sequence[RunSummary]) -> list[tuple[str | None, list[RunSummary]]]:
-    """Return the invalid runs grouped by each signature of their first failed check, the most frequent first."""
+    """Return the invalid runs grouped by each signature of their first failed check, the most frequent first.
+
+    The crash point is removed from the signatures.
+    """
     groups: dict[str | None, list[RunSummary]] = {}
     for run in runs:
         if run.verdict == "invalid":
             for signature in (run.signature, *run.same_check_signatures):
-                groups.setdefault(signature, []).append(run)
-    primary_signatures = {run.signature for run in runs}
+                groups.setdefault(_remove_point(signature, run), []).append(run)
+    primary_signatures = {_remove_point(run.signature, run) for run in runs}
     return sorted(groups.items(), key=lambda group: (-len(group[1]), group[0] not in primary_signatures, str(group[0])))
+
+
+def _remove_point(signature: str | None, run: RunSummary) -> str | None:
+    return signature and signature.removesuffix(f" ({run.point})")
 
 
 def _render_failure(signature: str | None, runs: Sequence[RunSummary]) -> list[str]:
     first = runs[0]
     title = signature or "invalid, without a signature"
-    return [f"{len(runs)} x {title}", f"    first in {first.cell}, seed {first.seed}: {first.run}"]
+    conditions = describe_conditions((run.profile for run in runs), (run.point for run in runs))
+    details = [*conditions, f"first in {first.cell}, seed {first.seed}: {first.run}"]
+    return [f"{len(runs)} x {title}", *(f"    {line}" for line in details)]

@@ -61,13 +61,13 @@ def test_since_which_version_a_failure_is_there(rows):
         rows(version="1.2"),
         rows("invalid", version="1.3"),
     ]
-    found = find_failure_versions(STALE, history)
+    found = find_failure_versions([STALE], history)
     assert (found.first_bad, found.last_good) == ("1.2", "1.1")
-    assert find_failure_versions(LOST, history) is None
-    assert find_failure_versions(STALE, [rows("invalid")]).last_good is None
+    assert find_failure_versions([LOST], history) is None
+    assert find_failure_versions([STALE], [rows("invalid")]).last_good is None
 
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_the_order_of_rows_does_not_matter(rows, reverse):
     history = [rows(version="1.0"), rows("invalid", version="1.1"), rows("invalid", version="1.2")]
-    assert find_failure_versions(STALE, history[::-1] if reverse else history).first_bad == "1.1"
+    assert find_failure_versions([STALE], history[::-1] if reverse else history).first_bad == "1.1"
