@@ -10,12 +10,13 @@ from msgspec.structs import replace
 
 from splitbrain.harness.escape import short
 from splitbrain.harness.replay.command import replay_command
-from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Measurement, Summary
+from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Measurement, Setting, Summary
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.run import read_json, read_test
 
 _MAX_LINES = 100
+_MAX_LINE_LENGTH = 2000
 
 
 def render_shrink_summary(summary: Summary) -> list[str]:
@@ -31,12 +32,45 @@ def render_shrink_summary(summary: Summary) -> list[str]:
         *map(str, summary.timeline),
         f"failure        {summary.signature}",
         *([f"recorded as    {recorded}"] if recorded != summary.signature else []),
-        f"shrunk         {summary.before.format_change(summary.after)}",
+        *render_comparison(summary),
         *(["minimal        no single fault can be left out"] if summary.minimal and summary.after.faults else []),
         *_render_scenario(summary),
         *notes,
         f"to replay      {summary.command}",
     ]
+
+
+def render_comparison(summary: Summary) -> list[str]:
+    """Return what the shrunk run really has, and how it differs from the original. The summary may be untrusted."""
+    after, saved = summary.after, summary.saved
+    if after is None or saved is None:  # earlier releases recorded only the size of the test
+        return [f"shrunk         {summary.before.format_change(after)}"] if after else []
+    contents = f"{_count(saved.operations, 'operation')} with the final reads, {_count(saved.faults, 'fault')}"
+    if saved.rounds:
+        contents += f" in {_count(saved.rounds, 'round')} of a scenario with {_count(after.faults, 'fault')}"
+    if saved.counterexample:
+        contents += f"; a counterexample of {_count(saved.counterexample, 'operation')}"
+    changes = (f"{name} {_format(old)} -> {_format(new)}" for name, (old, new) in summary.changes.items())
+    lines = [
+        f"shrunk         {summary.before.format_change(replace(after, faults=saved.faults, seconds=saved.seconds))}",
+        f"saved run      {contents}",
+        f"options        {'; '.join(changes) or 'as in the original run'}",
+    ]
+    if (size := summary.original_counterexample) and size < (saved.counterexample or 0):
+        lines.append(
+            f"original run   has a smaller counterexample, of {_count(size, 'operation')}: {summary.original_run}"
+        )
+    return [short(line, _MAX_LINE_LENGTH) for line in lines]
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'s' * (number != 1)}"
+
+
+def _format(value: Setting) -> str:
+    if value is None or isinstance(value, bool):
+        return "set" if value else "not set"
+    return f"{value:g}" if isinstance(value, float) else str(value)
 
 
 def _render_scenario(summary: Summary) -> list[str]:
@@ -67,9 +101,10 @@ def render_shrunk_run(run: Path, signature: Signature | None = None) -> list[str
     summary = None if shrunk_directory.is_symlink() else read_json(shrunk_directory / SUMMARY, Summary)
     if summary is None or signature not in (None, summary.recorded_signature):
         return []
-    # The store may have been moved and is untrusted, so the command is rebuilt instead of read from it.
-    summary = replace(summary, command=replay_command(str(shrunk_directory), read_test(shrunk_directory)))
-    return [short(line, 2000) for line in render_shrink_summary(summary)[-_MAX_LINES:]]
+    # The store may have been moved and is untrusted, so paths are rebuilt instead of read from it.
+    command = replay_command(str(shrunk_directory), read_test(shrunk_directory))
+    summary = replace(summary, command=command, original_run=str(run))
+    return [short(line, _MAX_LINE_LENGTH) for line in render_shrink_summary(summary)[-_MAX_LINES:]]
 
 
 def render_shrunk_runs(store: Path, rows: Iterable[Row]) -> dict[str, list[str]]:

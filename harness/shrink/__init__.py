@@ -1,7 +1,7 @@
 """Shrink a failing run (`original`) to a small test that violates the same rule.
 
 `workflow.shrink` is the entry point. It calls `real_nodes`, which shrinks on fresh clusters, or `simulator`, which uses
-the other modules here. Both end in a `shrunk_run`, and neither prints anything.
+the other modules here. Both end in a `shrunk_run` and a `comparison` with the original, and print nothing.
 
     original -> search -> candidates, variants -> pool -> attempt -> summary
 

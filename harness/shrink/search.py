@@ -145,8 +145,6 @@ class SimulatorSearch:
             yield f"correct nodes may not pass this test: {best.caveat}"
         if any(fault_type(window.fault).is_triggered for window in best.test.schedule or ()):
             yield "triggered faults now occur at fixed times, and no longer wait for their trace events"
-        if best.test.tuning != (recorded := self._original.test.tuning):
-            yield f"nodes run with {best.test.tuning or 'default settings'} instead of {recorded or 'default settings'}"
 
     def _is_small(self) -> bool:
         """Return whether the best failure is within the target size and has no caveat."""

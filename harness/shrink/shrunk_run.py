@@ -9,7 +9,9 @@ from msgspec.structs import replace
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.replay.timeline import timeline
-from splitbrain.harness.shrink.summary import SUMMARY, Summary
+from splitbrain.harness.run.rounds import measure_rounds
+from splitbrain.harness.shrink.comparison import count_counterexample
+from splitbrain.harness.shrink.summary import SUMMARY, SavedRun, Summary
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, save
 from splitbrain.harness.stored_runs.run import load_results
@@ -26,7 +28,14 @@ class ShrunkRun(NamedTuple):
 
     def save_summary(self, summary: Summary) -> Summary:
         """Complete the summary of the search with the details of this run, save it with the run, and return it."""
-        path, signature = self.directory.path, self.signature
+        path, signature, rounds = self.directory.path, self.signature, self.results.rounds or ()
+        saved = SavedRun(
+            faults=len(self.results.faults),
+            rounds=len(rounds),
+            operations=self.results.operations["total"],
+            seconds=round(measure_rounds(rounds), 2) if rounds else self.test.time_limit_s,
+            counterexample=count_counterexample(path, signature),
+        )
         summary = replace(
             summary,
             signature=signature,
@@ -37,6 +46,7 @@ class ShrunkRun(NamedTuple):
             artefact=str(self.directory.artefact),
             command=replay_command(str(path), self.test),
             timeline=timeline(path, signature),
+            saved=saved,
         )
         save(path / SUMMARY, summary)
         return summary

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Literal
 
 import msgspec
@@ -16,6 +16,7 @@ SHRUNK = "shrunk"
 """The subdirectory of a failed campaign run that holds its shrunk run, which must not count as a separate run."""
 
 Ending = Literal["done", "budget", "interrupted"]
+Setting = str | int | float | bool | None
 
 
 class Size(msgspec.Struct, frozen=True):
@@ -35,6 +36,19 @@ class Size(msgspec.Struct, frozen=True):
 
 def _format_number(value: float | None) -> str:
     return "?" if value is None else str(round(value, 3)).removesuffix(".0")
+
+
+class SavedRun(msgspec.Struct, frozen=True):
+    """What happened in the shrunk run, which plays its scenario for as many `rounds` as it takes to fail.
+
+    `operations` include the final reads. `counterexample` counts its operations, and is None if the failure has none.
+    """
+
+    faults: int
+    rounds: int
+    operations: int
+    seconds: float
+    counterexample: int | None
 
 
 class Measurement(msgspec.Struct, frozen=True):
@@ -61,6 +75,10 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     confirmed. `original` is the path of the run or the artefact that was shrunk. Only a run that was shrunk on
     real nodes has a `scenario`, a `measurement` and `wall_s`. It is never `minimal`.
 
+    `after` is the size of the test, with one round of a scenario, and `saved` that of its run. `changes` has the old
+    and the new value of each option that differs from the original. `original_run` and `original_counterexample` are
+    the original's directory and the size of its counterexample, if it has them.
+
     `signature`, `reason` and `timeline` say how the shrunk run failed. `run` is its directory, and `command` repeats
     it. `ended` says why the search ended, and `runs` and `cpu_s` are what it took.
     """
@@ -85,3 +103,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     measurement: Measurement | None = None
     wall_s: float | None = None
     timeline: Sequence[TimelineEntry] = ()
+    saved: SavedRun | None = None
+    changes: Mapping[str, tuple[Setting, Setting]] = {}
+    original_run: str | None = None
+    original_counterexample: int | None = None

@@ -19,6 +19,7 @@ from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.replay.artefact import Artefact, build_replay_test
 from splitbrain.harness.replay.trust import with_code, with_sensitive_settings
 from splitbrain.harness.run.environment import choose
+from splitbrain.harness.shrink.comparison import add_comparison
 from splitbrain.harness.shrink.original import RecordedFailure, to_original
 from splitbrain.harness.shrink.real_nodes.workflow import shrink_to_scenario
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
@@ -70,7 +71,7 @@ def shrink(
         summary, test = run_search(original, request.budget_s, request.jobs, status)
         if test is None:
             return summary, None
-        summary = replace(summary, original=str(request.original))
+        summary = add_comparison(replace(summary, original=str(request.original)), failure, original.test.tuning, test)
         return save_shrunk_run(summary, test, original.target, create_directory(test), say)
 
 

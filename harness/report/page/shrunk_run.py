@@ -18,7 +18,8 @@ import msgspec
 from splitbrain.harness.escape import short
 from splitbrain.harness.report.diagram.schema import Arrow, Cell, Diagram, Row, StateTable, read_diagram
 from splitbrain.harness.report.html import ORIGINAL_LINK, escape_html, render_section, render_table
-from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY
+from splitbrain.harness.report.shrink import render_comparison
+from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import ARTEFACT, PAGE, RESULTS
 from splitbrain.harness.stored_runs.run import read_json
@@ -69,14 +70,19 @@ def read_summary(run: Path) -> SavedSummary | None:
 
 
 def render_original(run: Path, summary: SavedSummary) -> str:
-    """Return a paragraph that names the original run, with a link if it can be found.
-
-    The link is relative, so that it works from the file, in `serve`, and after the store has been moved.
-    """
+    """Return a paragraph that names the original run, with a link if it can be found, and how this run differs."""
     run = run.resolve()
-    original = _find_original(run, summary.original)
+    original, complete = _find_original(run, summary.original), read_json(run / SUMMARY, Summary)
+    where = "see the link above" if original else "it is no longer there"
+    lines = render_comparison(msgspec.structs.replace(complete, original_run=where)) if complete else []
+    text = "\n".join(map(escape_html, lines))
+    return _render_link(run, original, summary.original) + (text and f'<pre tabindex="0">{text}</pre>')
+
+
+def _render_link(run: Path, original: Path | None, recorded: str | None) -> str:
+    """The link is relative, so that it works from the file, in `serve`, and after the store has been moved."""
     if original is None:
-        name = escape_html(short(summary.original or "", 500))
+        name = escape_html(short(recorded or "", 500))
         return f'<p class="note">Shrunk from {name}, where there is no run now.</p>' if name else ""
     page = PAGE if os.path.isfile(original / PAGE) else ""  # without a page, browsers and `serve` list the files
     address = quote(os.fsencode(f"{Path(os.path.relpath(original, run)).as_posix()}/{page}"))

@@ -95,9 +95,11 @@ class Candidate(Struct, frozen=True):
 
     def __str__(self) -> str:
         faults = "; ".join(self._describe(fault) for fault in self.faults)
-        load = f"{_count(self.nodes, 'node')}, {_count(self.clients, 'client')}, {self.rate:g} operations per second"
         faults = faults if len(self.faults) in (1, 2) else _count(len(self.faults), "fault")
-        return f"{faults}{'' if self.faults else f' for {self.quiet_s:g} s'} ({load})"
+        return f"{faults}{'' if self.faults else f' for {self.quiet_s:g} s'} ({self._describe_load()})"
+
+    def _describe_load(self) -> str:
+        return f"{_count(self.nodes, 'node')}, {_count(self.clients, 'client')}, {self.rate:g} operations per second"
 
     def _describe(self, fault: PlannedFault) -> str:
         duration = "" if fault.is_lasting else f" for {fault.end_s - fault.begin_s:.3g} s"
@@ -229,7 +231,7 @@ class Episode(Candidate, frozen=True):
         points = [step.pattern for step in parse_scenario(self.steps) if isinstance(step, WaitForPoint)]
         faults = ", ".join(fault.item for fault in self.faults) or "no fault"
         faults = f"{faults} at /{points[0]}/" if len(points) == 1 else _count(len(self.faults), "fault")
-        return f"{faults} ({self.tuning or 'default settings'})"
+        return f"{faults} ({self.tuning or 'no tuning'}, {self._describe_load()})"
 
     @property
     def seconds(self) -> float:

@@ -1,15 +1,17 @@
 """Run candidates as ordinary tests, each on a new cluster, and measure the scenario that a search has found.
 
-The directory of each candidate's last failure is kept.
+The directory of each candidate's best failure is kept.
 """
 
 from __future__ import annotations
 
+import math
 import shutil
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,8 +21,10 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.replay.artefact import first_signature
 from splitbrain.harness.replay.recurrence import confidence_interval
 from splitbrain.harness.run.launch import run_test
+from splitbrain.harness.run.node_files import remove_node_data
 from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
+from splitbrain.harness.shrink.comparison import count_counterexample
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
 from splitbrain.harness.shrink.summary import Measurement
@@ -35,12 +39,21 @@ MIN_TIME_LIMIT_S = 20.0
 """The time limit of a shrunk scenario. A correct system has to withstand it for that long."""
 
 
+class FailedRun(NamedTuple):
+    """A run that reproduced the failure. Of those of one candidate, the one with the lowest `rank` is saved."""
+
+    test: Test
+    path: Path
+    results: Results
+    rank: tuple[float, ...]
+
+
 class FreshClusters:
     """Runs variants of `test` in subdirectories of `scratch`, until `deadline_s` on the monotonic clock."""
 
     def __init__(self, test: Test, target: Target, scratch: Path, deadline_s: float, say: Say) -> None:
         self.count = 0
-        self.failed_runs: dict[Candidate, tuple[Path, Results]] = {}
+        self.failed_runs: dict[Candidate, FailedRun] = {}
         self.other_failures: Counter[str] = Counter()
         """How many runs violated only something else than the target, by signature."""
         self._test = test
@@ -78,20 +91,34 @@ class FreshClusters:
         self.count += 1
         path = self._scratch / str(self.count)
         seed = (abs(test.seed) + self.count) % MAX_SEED
-        test = replace(candidate.apply_to(test), time_limit_s=time_limit_s, seed=seed, drop_data=True)
+        test = replace(candidate.apply_to(test), time_limit_s=time_limit_s, seed=seed)
         path.mkdir()
         results = run_test(validate_test(test, runs_own_code=True), RunDirectory(self._scratch, path), self._say_once)
         self._say(f"{candidate}: {self._describe(results)}")
-        if self._target.find_in(results) is None:
-            other, was_hurried = first_signature(results), test.recovery_limit_s < self._test.recovery_limit_s
+        was_hurried = test.recovery_limit_s < self._test.recovery_limit_s
+        if (signature := self._target.find_in(results)) is None:
+            other = first_signature(results)
             if other is not None and not (was_hurried and other.checker == "recovery"):
                 self.other_failures[str(other)] += 1
             shutil.rmtree(path, ignore_errors=True)
             return results
-        if candidate in self.failed_runs:
-            shutil.rmtree(self.failed_runs[candidate][0], ignore_errors=True)
-        self.failed_runs[candidate] = path, results
+        # A hurried run comes last, since a correct system may fail its replay. Of equal runs, the latest is kept.
+        rank = was_hurried, count_counterexample(path, signature) or 0, len(results.faults), len(results.rounds or ())
+        runs = [FailedRun(test, path, results, rank), *filter(None, [self.failed_runs.get(candidate)])]
+        self.failed_runs[candidate], *worse = sorted(runs, key=lambda run: run.rank)
+        for run in worse:
+            shutil.rmtree(run.path, ignore_errors=True)
         return results
+
+    def drop_data_except(self, *wanted: Candidate | None) -> None:
+        """Delete the nodes' data from the runs of other candidates, since each can have hundreds of megabytes.
+
+        Should such a candidate become the best after all, its next failure replaces that run.
+        """
+        for candidate, run in self.failed_runs.items():
+            if candidate not in wanted:
+                remove_node_data(run.path, run.test.nodes, self._say_once)
+                self.failed_runs[candidate] = run._replace(rank=(math.inf,))
 
     def _say_once(self, notice: str) -> None:
         """Pass on a notice of a run, such as that an image is being built, unless an earlier run gave it."""

@@ -8,13 +8,17 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.replay.artefact import read_artefact
 from splitbrain.harness.replay.command import replay_command
+from splitbrain.harness.shrink.comparison import add_comparison
 from splitbrain.harness.shrink.original import RecordedFailure
+from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.causes import list_candidates, list_episodes
 from splitbrain.harness.shrink.real_nodes.clusters import (
     FreshClusters,
@@ -24,7 +28,7 @@ from splitbrain.harness.shrink.real_nodes.clusters import (
     summarize_measurements,
 )
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
-from splitbrain.harness.shrink.real_nodes.search import ScenarioSearch
+from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Size, Summary
 from splitbrain.harness.store import RunDirectory, Say, save
@@ -49,14 +53,13 @@ def shrink_to_scenario(
     def say_with_time(text: str) -> None:
         say(f"{time.monotonic() - began_s:4.0f} s  {text}")
 
+    def attempt(candidate: Candidate, time_limit_s: float) -> AttemptOutcome:
+        clusters.drop_data_except(candidate, search.best)
+        return clusters.attempt(candidate, time_limit_s)
+
     with scratch_directory() as scratch:
         clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
-        if failure.artefact.scenario:
-            own_tuning = failure.artefact.definition.as_requested.tuning
-            candidates = list_episodes(test, test.has_leader, own_tuning)
-        else:
-            candidates = list_candidates(read_recording(test, failure.artefact.schedule, failure.run, target))
-        search = ScenarioSearch(candidates, clusters.attempt, began_s + wall_s - time.monotonic())
+        search = ScenarioSearch(_list_first_candidates(failure, test), attempt, began_s + wall_s - time.monotonic())
         measured, is_interrupted = list[Results](), False
         try:
             search.run()
@@ -80,16 +83,23 @@ def shrink_to_scenario(
         if (best := search.best) is None:
             return summary, None
         shrunk, run = replace(best.apply_to(test), time_limit_s=choose_time_limit(search)), create_directory(test)
-        path, results = clusters.failed_runs[best]
+        _, path, results, _ = clusters.failed_runs[best]
         _copy_run(path, run.path)
     size = Size(len(best.faults), results.operations["total"], best.nodes, best.clients, round(best.seconds, 2))
     signature, results = target.find_in(results), replace(results, command=replay_command(str(run.path), shrunk))
     assert signature is not None
-    _save_results(results, run)
+    _save_keeping_time(run.results, results)
     shrunk_run = ShrunkRun(shrunk, run, results, signature)
+    summary = add_comparison(summary, failure, test.tuning, _set_time_limit(run, shrunk.time_limit_s))
     summary = shrunk_run.save_summary(replace(summary, after=size, scenario=shrunk.scenario or None))
     run.finish(say)
     return summary, shrunk_run
+
+
+def _list_first_candidates(failure: RecordedFailure, test: Test) -> list[Candidate]:
+    if failure.artefact.scenario:
+        return list_episodes(test, test.has_leader, failure.artefact.definition.as_requested.tuning)
+    return list_candidates(read_recording(test, failure.artefact.schedule, failure.run, failure.target))
 
 
 def _copy_run(source: Path, destination: Path) -> None:
@@ -97,7 +107,10 @@ def _copy_run(source: Path, destination: Path) -> None:
 
     def copy_if_regular(file: str, to: str) -> None:
         if Path(file).is_file():
-            shutil.copy2(file, to)
+            try:
+                os.link(file, to)  # a copy would fill the holes of the nodes' sparse files
+            except OSError:
+                shutil.copy2(file, to)
 
     try:
         shutil.copytree(source, destination, symlinks=True, copy_function=copy_if_regular, dirs_exist_ok=True)
@@ -105,8 +118,20 @@ def _copy_run(source: Path, destination: Path) -> None:
         raise EnvironmentFailure(f"{destination}: the shrunk run cannot be saved: {error}") from error
 
 
-def _save_results(results: Results, run: RunDirectory) -> None:
-    """Replace the results of a copied run. Their file keeps its time, from which listings take the run's length."""
-    ended_s = run.results.stat().st_mtime
-    save(run.results, results)
-    os.utime(run.results, (ended_s, ended_s))
+def _set_time_limit(run: RunDirectory, time_limit_s: float) -> Test:
+    """Give a copied run the time limit that was measured, and return its test.
+
+    An attempt of the search may have had time for a single round, and its replay would fail less often than reported.
+    """
+    artefact = read_artefact(run.path)
+    test = replace(artefact.definition, time_limit_s=time_limit_s)
+    _save_keeping_time(run.definition, test)
+    save(run.artefact, replace(artefact, definition=test))
+    return test
+
+
+def _save_keeping_time(path: Path, content: Struct) -> None:
+    """Replace a file of a copied run. It keeps its time, from which listings take the run's length."""
+    written_s = path.stat().st_mtime
+    save(path, content)
+    os.utime(path, (written_s, written_s))

@@ -19,6 +19,7 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.replay.artefact import build_artefact
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
 from splitbrain.harness.shrink.real_nodes.causes import Recording, list_candidates
+from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
 from splitbrain.harness.signature import Signature
@@ -262,6 +263,10 @@ def test_a_custom_fault_and_a_custom_check_are_shrunk_and_exported(tmp_path):
     measurement = shrunk["measurement"]
     assert measurement["failed"] == measurement["clusters"] == len(measurement["seconds"]) > 0
     assert measurement["low"] < 0.7
+    results, test = (json.loads(Path(shrunk["run"], name).read_text()) for name in ("results.json", "test.json"))
+    assert (shrunk["saved"]["faults"], shrunk["saved"]["rounds"]) == (len(results["faults"]), len(results["rounds"]))
+    assert shrunk["changes"]["time_limit"][1] == test["time_limit_s"] >= MIN_TIME_LIMIT_S
+    assert Path(shrunk["run"], "n1/data/marker").exists()
     assert {"scenario.toml", "report.html", "artefact.json"} <= {path.name for path in Path(shrunk["run"]).iterdir()}
     assert "AssertionError: invalid: the check remembers failed" in run_pytest(tmp_path, "tests/test_shrunk.py")
 
