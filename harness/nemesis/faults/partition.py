@@ -252,7 +252,7 @@ class ClientPartition(Injection, frozen=True):
 class ClientsFault(NodeFault, frozen=True, kw_only=True):
     name = "clients"
     about = About(
-        does="drops all packets to the node except those from its peers",
+        does="drops packets from clients to the node; on real nodes, only TCP packets to its service port",
         requires="iptables and NET_ADMIN, or a private namespace",
         proof="dropped client packets",
     )
