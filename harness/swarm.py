@@ -1,7 +1,8 @@
 """Swarm testing of the simulated built-in Raft: `--nemesis all` differs from seed to seed.
 
 Some bugs need a setting that is off by default, or two faults that coincide. An even mix of all faults hardly ever
-provides that, so each seed has a profile, which changes a few settings and concentrates on a few faults.
+provides that, so each seed has a profile, which changes a few settings and concentrates on a few faults. Users know it
+as a preset, to tell it from the profiles of `harness.explore`.
 
 A test stores what was drawn, so changing the tables below does not change the replay of any stored run.
 """
@@ -178,6 +179,7 @@ def _draw_one(choices: Choices, specs: Sequence[NemesisSpec], random: Random) ->
 
 
 def describe_profile(name: str, specs: Sequence[NemesisSpec]) -> str:
-    """Return a line that names the profile and the faults whose options were drawn."""
+    """Return a line that names the preset, or the profile of `explore`, and the faults whose options were drawn."""
+    kind = "preset" if any(name == profile.name for profile in PROFILES) else "profile"
     drawn = ", ".join(format_spec(spec) for spec in specs if spec.is_drawn)
-    return f"this seed has the profile {name}{drawn and f', with {drawn}'}"
+    return f"this seed has the {kind} {name}{drawn and f', with {drawn}'}"

@@ -129,7 +129,7 @@ def test_a_run_shows_its_profile_and_is_repeated_by_its_command_schedule_and_exp
     assert "Leases and clock faults" not in run.reason
     call([*shlex.split(run.results.command)[1:], "--directory", str(tmp_path / "again"), "--store", str(tmp_path)])
     printed = "".join(capfd.readouterr())
-    assert "profile leases, with partition:" in printed
+    assert "preset leases, with partition:" in printed
     assert "nodes run with reads=lease" in printed
     scheduled = simulate(seed=LEASES, mutant="C1", schedule=run.schedule, **SHORT)
     assert scheduled.schedule == run.schedule
