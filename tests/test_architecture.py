@@ -210,7 +210,10 @@ def test_only_the_entry_point_imports_the_command_line():
     ("package", "users"),
     [
         ("splitbrain.harness.commands.", ("splitbrain.harness.cli", "splitbrain.harness.commands.")),
-        ("splitbrain.harness.report.", ("splitbrain.harness.commands.", "splitbrain.harness.report.")),
+        (
+            "splitbrain.harness.report.",
+            ("splitbrain.harness.commands.", "splitbrain.harness.report.", "splitbrain.harness.testing.run"),
+        ),
     ],
 )
 def test_only_some_may_import(package, users):
