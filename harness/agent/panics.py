@@ -10,7 +10,8 @@ import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from .measurements import MAX_LAST_LINES, Panic, ProcessExit
+from .causes import find_cause
+from .measurements import CRASH_SIGNALS, MAX_LAST_LINES, Panic, ProcessExit
 
 MAX_OUTPUT_BYTES = 4 << 20
 """How much of the end of its output is searched. Go may print the stacks of thousands of goroutines."""
@@ -89,8 +90,9 @@ _RUNTIMES = (
 def add_output(ending: ProcessExit, output: str, silent_s: float = 0.0) -> ProcessExit:
     """Return the exit with what the end of that process's own output says, which it printed `silent_s` earlier."""
     lines = [line.rstrip() for line in re.sub(_COLOUR, "", output).split("\n") if line.strip()]
-    ending = ending._replace(last_lines=tuple(line.strip() for line in lines[-MAX_LAST_LINES:]))
     text = re.sub(_IGNORED_EXCEPTION, "", "".join(f"{line}\n" for line in lines), flags=re.MULTILINE)
+    last_lines = tuple(line.strip() for line in lines[-MAX_LAST_LINES:])
+    ending = ending._replace(last_lines=last_lines, cause=find_cause(text, ending.code in CRASH_SIGNALS))
     headers = [(header.start(), each) for each in _RUNTIMES for header in re.finditer(f"(?m)^(?:{each.header})", text)]
     if ending.is_foreign or not headers:
         return ending
@@ -103,7 +105,8 @@ def add_output(ending: ProcessExit, output: str, silent_s: float = 0.0) -> Proce
     if ending.code not in runtime.statuses or re.search(_OTHER_CAUSES, report[0], re.MULTILINE):
         return ending
     message = report.groupdict().get("message") or re.sub(r"\A(.*):\n", r"\1: ", report[0]).partition("\n")[0]
-    return ending._replace(panic=Panic(runtime.name, message[:_MAX_MESSAGE_LENGTH]))
+    panic = Panic(runtime.name, message[:_MAX_MESSAGE_LENGTH])
+    return ending._replace(panic=panic, cause=panic.message)
 
 
 def _was_survived(runtime: _Runtime, report: re.Match[str], status: int, silent_s: float) -> bool:

@@ -16,8 +16,6 @@ from splitbrain.harness.cluster.ledger import EXITS, Excuse
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import format_crash_rule, format_panic_rule
 
-_CAUSE_PATTERNS = (r"(?i)\bpanic", r"(?i)assert|invariant|terminate called", r"(?i)\bfatal\b|got signal|sanitizer")
-"""What programs print when they crash, most telling first. The last line is often part of a stack trace."""
 _MAX_LINE_LENGTH = 500
 _LINES_BEFORE_CAUSE = 2
 _MAX_QUOTED_LINES = 10
@@ -27,7 +25,7 @@ _MAX_QUOTED_EXITS = 5
 class ExitRow(msgspec.Struct, frozen=True, kw_only=True):
     """An exit that no fault explains, as stored in `results.json`. `time` is in seconds since the start of the run.
 
-    `status` is 128 plus the signal's number if a signal ended the process.
+    `status` is 128 plus the signal's number if a signal ended the process. `cause` is the line that explains the exit.
     """
 
     node: str
@@ -37,6 +35,7 @@ class ExitRow(msgspec.Struct, frozen=True, kw_only=True):
     signal: str | None = None
     is_failure: bool
     last_lines: Sequence[str] = ()
+    cause: str | None = None
 
 
 def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
@@ -50,6 +49,7 @@ def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
             signal=node_exit.ending.signal or node_exit.crash_signal,
             is_failure=policy.is_failure(node_exit),
             last_lines=[short(line, _MAX_LINE_LENGTH) for line in node_exit.last_lines],
+            cause=node_exit.cause and short(node_exit.cause, _MAX_LINE_LENGTH),
         )
         for node_exit in exits
     ]
@@ -66,12 +66,11 @@ def check_exits(
     If every exit is a failure, one with an outside cause makes the verdict unknown. So does a crash with an
     uncertain excuse.
     """
-    patterns = (*fatal_patterns, *_CAUSE_PATTERNS)
-    detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), patterns)
+    detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), fatal_patterns)
     failures = [node_exit for node_exit in exits if policy.is_failure(node_exit)]
     doubts = [(crash, excuse) for crash in failures if (excuse := excuse_exit(crash, excuses, is_certain=False))]
     crashes = [
-        _build_crash_failure(node_exit, patterns)
+        _build_crash_failure(node_exit, fatal_patterns)
         if policy.is_fatal(node_exit)
         else Failure(str(node_exit), "", crash_violation(node_exit))
         for node_exit in failures
@@ -93,12 +92,12 @@ def check_exits(
 
 def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
     """Return the failure for a crash signal or a panic. Log lines vary too much to be part of its signature."""
-    lines, rule = crash.last_lines, format_crash_rule(str(crash.crash_signal))
+    cause, rule = _choose_cause(crash, patterns), format_crash_rule(str(crash.crash_signal))
     if (panic := crash.ending.panic) is not None:
-        lines = [panic.message]
+        cause = panic.message
         exception = format_exception_suffix(panic.message) if panic.kind.endswith("exception") else ""
         rule = format_panic_rule(crash.ending.code, panic.kind) + exception
-    output = f": {short(lines[_find_cause(lines, patterns)], _MAX_LINE_LENGTH)}" if lines else "; it printed nothing"
+    output = f": {short(cause, _MAX_LINE_LENGTH)}" if cause else "; it printed nothing"
     violation = DescribedViolation(rule, crash.ending.role or "", time_ns=crash.latest_ns)
     return Failure(f"{_describe_exit(crash)}{output}", "", violation)
 
@@ -120,10 +119,10 @@ def _describe_exit(node_exit: Exit) -> str:
     return f"{who} {how} at about {node_exit.latest_ns / 1e9:.1f} s"
 
 
-def _find_cause(lines: Sequence[str], patterns: Sequence[str]) -> int:
-    """Return the index of the line that most likely says why a process exited; by default, that of the last."""
-    matches = (index for pattern in patterns for index, line in enumerate(lines) if re.search(pattern, line))
-    return next(matches, len(lines) - 1)
+def _choose_cause(node_exit: Exit, fatal_patterns: Sequence[str]) -> str | None:
+    """Return the line that explains the exit. The adapter knows best which lines are fatal."""
+    matches = (line for pattern in fatal_patterns for line in node_exit.last_lines if re.search(pattern, line))
+    return next(matches, node_exit.cause)
 
 
 def _quote_logs(exits: Sequence[Exit], patterns: Sequence[str]) -> str:
@@ -131,9 +130,13 @@ def _quote_logs(exits: Sequence[Exit], patterns: Sequence[str]) -> str:
     text = []
     for node_exit in exits[:_MAX_QUOTED_EXITS]:
         if lines := node_exit.ending.last_lines:
-            start = max(min(_find_cause(lines, patterns) - _LINES_BEFORE_CAUSE, len(lines) - _MAX_QUOTED_LINES), 0)
+            cause = _choose_cause(node_exit, patterns) or ""
+            index = next((index for index in reversed(range(len(lines))) if cause.startswith(lines[index][:100])), None)
+            start = max(len(lines) - _MAX_QUOTED_LINES, 0)
+            start = start if index is None else max(min(index - _LINES_BEFORE_CAUSE, start), 0)
             end = start + _MAX_QUOTED_LINES
             text.append(f"{_describe_exit(node_exit)}; the end of its log:")
+            text += [f"    {short(cause, _MAX_LINE_LENGTH)}", "    ..."] if index is None else []
             text += [f"    {short(line, _MAX_LINE_LENGTH)}" for line in lines[start:end]]
             text += [f"    ... {len(lines) - end} more lines in results.json"] if end < len(lines) else []
     if text and len(exits) > _MAX_QUOTED_EXITS:

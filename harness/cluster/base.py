@@ -8,6 +8,7 @@ import msgspec
 
 from splitbrain.harness.cluster.custom_faults import CustomFaults
 from splitbrain.harness.cluster.damage import PATIENCE_S, DamagedNodes
+from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.cluster.helpers import HelperLinks
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import RECOVERY
@@ -251,21 +252,31 @@ class Cluster(LiveNodes):
         )
 
     async def describe_last_output(self, nodes: Sequence[Node], label: str) -> list[Problem]:
-        """Return a problem for each group of nodes with the same last line of output, including how they exited."""
+        """Return a problem for each group of nodes with the same last line of output, including how they exited.
+
+        Of a node that has exited, it quotes the cause instead. The last line is still what signatures depend on.
+        """
+        quotes = await self.environment.on_all(nodes, lambda node: quote_exit(self.environment, node))
         last_lines = await self.environment.on_all(nodes, self.environment.last_log_line)
         endings = await self.environment.on_all(nodes, self.environment.unexpected_exits)
-        groups: dict[str, list[Node]] = {}
-        for node in nodes:
-            groups.setdefault(short(last_lines[node] or "nothing", 500), []).append(node)
         return [
             Problem(
-                f"{', '.join(group)} {label}: {text}",
+                "; ".join(
+                    f"{', '.join(same)} {label}: {quote}" for quote, same in _group_by_line(group, quotes).items()
+                ),
                 rule="and a node exited",
                 legacy_rule=f"ended and last printed {without_details(text)}".strip(),
                 endings=[endings[node][-1]._replace(words=last_lines[node]) for node in group if endings[node]],
             )
-            for text, group in groups.items()
+            for text, group in _group_by_line(nodes, last_lines).items()
         ]
+
+
+def _group_by_line(nodes: Sequence[Node], lines: Mapping[Node, str | None]) -> dict[str, list[Node]]:
+    groups: dict[str, list[Node]] = {}
+    for node in nodes:
+        groups.setdefault(short(lines[node] or "nothing", 500), []).append(node)
+    return groups
 
 
 async def _list_status_timeouts(system: System) -> list[Node]:

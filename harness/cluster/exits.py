@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from splitbrain.harness.agent.causes import find_cause
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS, ProcessExit
 from splitbrain.harness.environments.base import Machines, Node
 from splitbrain.harness.escape import short
@@ -45,13 +46,24 @@ class Exit(msgspec.Struct, frozen=True):
         """The last lines that the node had printed, as far as they are known."""
         return self.ending.last_lines or ((self.ending.words,) if self.ending.words else ())
 
+    @property
+    def cause(self) -> str | None:
+        """The line that most likely explains the exit."""
+        return self.ending.cause or find_cause("\n".join(self.last_lines), self.crash_signal is not None)
+
     def __str__(self) -> str:
         ending, when = self.ending, f"at about {self.latest_ns / 1e9:.1f} s"
         if ending.signal is not None:
             return f"{self.node} was ended by {ending.signal} {when}, which the harness did not send"
-        cause = _EXTERNAL_EXIT_CAUSES.get(ending.code, "although no fault explains that")
-        output = f": {short(ending.words, 500)}" if ending.words else f"; see {self.node}/node.log"
-        return f"{self.node} exited with status {ending.code} {when}, {cause}{output}"
+        why = _EXTERNAL_EXIT_CAUSES.get(ending.code, "although no fault explains that")
+        output = f": {short(self.cause, 500)}" if self.cause else f"; see {self.node}/node.log"
+        return f"{self.node} exited with status {ending.code} {when}, {why}{output}"
+
+
+async def quote_exit(machines: Machines, node: Node) -> str | None:
+    """Return the line that explains why the node has exited; its last line if it runs, or was killed."""
+    endings = () if await machines.is_running(node) else await machines.unexpected_exits(node)
+    return (endings[-1].cause if endings else None) or await machines.last_log_line(node)
 
 
 class ExitMonitor:

@@ -12,6 +12,7 @@ from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING
 
+from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Node
@@ -239,7 +240,7 @@ class SingleMembers(Members):
                 return True
             await environment.sleep(_CALL_DELAY_S)
         await self._note_addition(node, is_added)
-        last_line = short(await environment.last_log_line(node) or "nothing", 500)
+        last_line = short(await quote_exit(environment, node) or "nothing", 500)
         self._waiting_for = f"the new member on {node} exited, and last printed: {last_line}"
         return False
 

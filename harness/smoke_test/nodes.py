@@ -15,6 +15,7 @@ from typing import NamedTuple, TypeVar
 from splitbrain.harness.agent.measurements import Listener, PortUse
 from splitbrain.harness.clients.base import Client, Definite, Indefinite
 from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, FormError
+from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.environments.base import Capability, Deployment, Node
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.stray_data import StrayDataSearch
@@ -135,7 +136,7 @@ async def check_command(fixture: Fixture) -> str:
             return "the process stays in the foreground"
         await environment.sleep(_POLL_S)
     node = next(node for node in environment.nodes if not running[node])
-    listeners, last_line = await _find_listeners(fixture, node), await environment.last_log_line(node)
+    listeners, last_line = await _find_listeners(fixture, node), await quote_exit(environment, node)
     output = f"; it last printed: {last_line}" if last_line else ""
     if code := next((ending.code for ending in await environment.unexpected_exits(node)), 0):
         port = environment.location(node).port

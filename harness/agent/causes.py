@@ -1,0 +1,80 @@
+"""Find the lines of a process's output that say why it exited, or what went wrong.
+
+The last line rarely does: a stack trace, a usage text or a farewell follows the cause. The result is only quoted. No
+verdict or signature depends on it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from itertools import islice
+
+_MAX_LENGTH = 500
+_RECENT_LINES, _CRASH_REPORT_LINES, _USAGE_LINES = 30, 300, 1000
+"""How far back to look for an error, for the start of a crash report, and for that of a usage text."""
+
+_LEVEL = r"\b(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|FATAL|PANIC)\b"
+_TRACE = (
+    rf"\s+(?!\s|panic: |.*{_LEVEL})|[{{}}\]]$|#\d+ |\S+\(.*\)( ?\[0x\w+\])?$|\w+ +0x[0-9a-f]+$|\.\.\.|-+$|note: "
+    r"|goroutine \d+ |created by |\[signal |exit status \d+$|Node\.js v|(?i:(runtime )?stack( ?(back)?trace)?:$)"
+    r"|\*\*\* Check failure"
+)
+_USAGE = r"(?i)\s*usage\b"
+_AFTER_USAGE = r"(?i)(\S+: )?(error|fatal)\b|\d{4}[-/]\d\d"
+_FAREWELL = (
+    r"(?i)(^|[]:|#*\"-]|\b(error|fatal|warn))\s*([a-z]+ ){0,4}"
+    r"(exit(ing|ed| code| status)|aborting|aborted|shut(ting|s)? ?down|stopp(ed|ing)|terminating|(good)?bye)\b"
+    r"(?!.*(: [a-z/]+\b(?!=)|because|due to|\berr(or)?\"?[=:]))|--help|non-unwinding panic|that cannot unwind"
+)
+_ROUTINE = r"\b(?:TRACE|DEBUG|INFO|NOTICE|LOG)\b|\[(?:INF|DBG|Note|System)\]|level\"?[=:]\"?(?:info|debug)| [ID] \| "
+_ERROR = (
+    r"(?i:error|exception|fatal|panic|assert|\b(fail|corrupt|invalid|refus|denied|mismatch|cannot|can't|could not"
+    r"|unable|no such|crit))|\[(ERR|FTL)\]| [CE] \| |^[EF]\d{4} |^[\w.]+\.[A-Z]\w+: "
+)
+_WARNING = r"(?i:\bwarn)|\[WRN\]| W \| "
+_ABOUT_DATA = r"(?i)truncat|corrupt|discard|conflict|mismatch|checksum|roll(ed|ing)? ?back|overwrit|\btorn\b|missing"
+_CRASH_REPORTS = (
+    r"(?i)\bpanic",
+    r"(?i)assert|invariant|terminate called|check failed",
+    r"(?i)\bfatal\b|(got|by) signal|sanitizer",
+)
+"""What programs print before they die of a signal, most telling first."""
+
+_HEADER = r"(?m)(panicked at \S+:|^terminate called .*)\n(?!note: |stack backtrace:)\s*"
+_CAUSES = r"\n+Caused by:\n(?: +\d+: .*\n)*(?: +(?:\d+: )?)"
+"""A header whose message is on the next line, and all but the last text in a list of causes of Rust's `anyhow`."""
+
+
+def find_cause(output: str, has_crashed: bool = False) -> str | None:
+    """Return the line, or None if there is no output. `has_crashed` is set after a signal such as SIGABRT."""
+    joined = re.sub(_CAUSES, ": ", re.sub(_HEADER, r"\1 ", output))
+    lines = _drop_usage([line for line in joined.split("\n") if line.strip()])
+    messages = (line[:_MAX_LENGTH].strip() for line in reversed(lines) if not re.match(_TRACE, line[:_MAX_LENGTH]))
+    latest = [line for line in islice(messages, _CRASH_REPORT_LINES) if not re.search(_FAREWELL, line)]
+    for pattern in _CRASH_REPORTS if has_crashed else ():
+        if reports := [line for line in latest if re.search(pattern, line) and not re.search(_ROUTINE, line)]:
+            return reports[0]
+    notable = [line for line in latest[:_RECENT_LINES] if not re.search(_ROUTINE, line)]
+    if (error := next((line for line in notable if re.search(_ERROR, line)), None)) is None:
+        return next(iter(notable or latest), lines[-1].strip()[:_MAX_LENGTH] if lines else None)
+    # A later line without a level may be a farewell, or the cause in words that are not known here.
+    is_last = error is notable[0] or re.search(_LEVEL, notable[0])
+    return error if is_last else f"{error[: _MAX_LENGTH // 2]} ... {notable[0]}"[:_MAX_LENGTH]
+
+
+def rate_line(line: str) -> int:
+    """Return how likely a line is to explain a failure: 0 in a stack trace, and most for a warning about data."""
+    if not line.strip() or re.match(_TRACE, line):
+        return 0
+    is_warning = re.search(f"{_WARNING}|{_ERROR}", line) and not re.search(_ROUTINE, line)
+    return 1 + bool(is_warning) + bool(re.search(_ABOUT_DATA, line))
+
+
+def _drop_usage(lines: Sequence[str]) -> Sequence[str]:
+    """Return the lines without the last usage text, whose description of options may mention errors."""
+    starts = (index for index in range(len(lines))[: -_USAGE_LINES - 1 : -1] if re.match(_USAGE, lines[index]))
+    if (start := next(starts, None)) is None:
+        return lines
+    end = next((index for index in range(start, len(lines)) if re.match(_AFTER_USAGE, lines[index])), len(lines))
+    return [*lines[:start], *lines[end:]] or [lines[start]]
