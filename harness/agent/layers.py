@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from . import disk_space, layer_rpc, mounts
+from .crash_data import CrashData
 from .disk_layer.backing_store import STORE_NAME
 from .disk_layer.mount import abort_requests
 from .disk_layer.mount import find_obstacle as find_mount_obstacle
@@ -161,6 +162,22 @@ class FaultLayers:
         if _read_json(self._damage_file).get("damage_id") != request:
             _write_json(self._damage_file, {"damage_id": request, "damage": self._disk.call(verb, **arguments)})
 
+    def save_crash(self, data: CrashData, number: int, with_data: bool) -> dict[str, object]:
+        """Copy the data of a node that is down, and return the last file operations and any reason for `no_data`."""
+
+        def write_from_layer(path: Path) -> None:
+            if problem := self._disk.call("write_archive", target=str(path.absolute())):
+                raise OSError(problem)
+
+        has_disk = self._disk.is_installed
+        reply: dict[str, object] = self._disk.call("list_operations") if has_disk else {}
+        try:
+            if with_data:
+                data.save(number, write_from_layer if has_disk else None)
+        except OSError as error:
+            return {**reply, "no_data": str(error)}
+        return reply
+
     def measure(self) -> Iterator[Measurement]:
         """Yield the measurements of the installed layers. One that has failed yields none; see `find_problems`."""
         with suppress(ProcessError, OSError):
@@ -214,6 +231,7 @@ def remove_leftovers(directory: Path) -> None:
     """Delete the files of a node's stopped daemons. Without its daemon, the store of the disk layer is useless."""
     for path in ((directory / LAUNCHER).parent, directory / "data" / STORE_NAME):
         shutil.rmtree(path, ignore_errors=True)
+    CrashData(directory).remove()
 
 
 def find_obstacles(layers: Sequence[str], directory: Path | None = None) -> dict[str, str]:

@@ -19,6 +19,7 @@ from typing import Any
 
 from . import disk_space, libfaketime, mounts
 from .background import PERIOD_S, resident_kilobytes
+from .crash_data import CrashData
 from .data_files import DataFiles
 from .layers import FaultLayers, find_obstacles
 from .logs import LogFollower, TraceFollower, add_logged_output, count_printed_bytes, read_last_lines
@@ -45,7 +46,7 @@ from .processes.commands import NodeCommands
 from .processes.exec_supervisor import CommandResult
 from .processes.pid_file import Process, ProcessError
 from .processes.procfs import are_stopped, read_cpu_quota, read_process_state
-from .processes.supervisor import read_log, shorten_log
+from .processes.supervisor import TIMES_FILE, read_log, shorten_log
 from .processes.systemd import open_node_process
 from .processes.tree import NodeProcess, RoleTrees
 from .stray_data import StrayData
@@ -159,6 +160,7 @@ class Agent:
         self._layers.remove()
         self._node.wait_for_exit_records(_DEADLINE_S)  # a new file would keep the directory from being removed
         shorten_log(self._directory / _LOG_FILE)
+        (self._directory / TIMES_FILE).unlink(missing_ok=True)
 
     # -- commands
 
@@ -363,6 +365,19 @@ class Agent:
         reply = getattr(self._data_files, method)(**arguments)
         self.write(_LAST_CHANGE_FILE, json.dumps({request: reply}))
         return reply
+
+    def save_crash(self, number: int, with_data: bool) -> dict[str, object]:
+        """See `FaultLayers.save_crash`."""
+        return self._layers.save_crash(CrashData(self._directory), number, with_data)
+
+    def compress_crash(self, number: int) -> str:
+        """See `CrashData.compress`."""
+        return CrashData(self._directory).compress(number)
+
+    def read_times(self) -> tuple[int, str]:
+        """Return the time of the monotonic clock, and the content of `TIMES_FILE`."""
+        path = self._directory / TIMES_FILE
+        return time.monotonic_ns(), path.read_text(encoding="ascii") if path.exists() else ""
 
     def append_log(self, text: str) -> None:
         """Append text to the node's log."""

@@ -31,7 +31,7 @@ _NOT_DATA = (
 )
 """Files with these paths are not data, even if they are read back."""
 _OF_THE_HARNESS = (
-    r"data|\.(layers|commands|roles|copies)|(node|agent)\.log|trace\.jsonl|ends(\.\w+)?|faketime"
+    r"data|\.(layers|commands|roles|copies|crashes|times)|(other-logs|log-times)\.json|(node|agent)\.log|trace\.jsonl|ends(\.\w+)?|faketime"
     r"|(changed|clock|disk|killed|memory|packets)\.json(\.\w+)*"
 )
 """The entries of a node's directory that are left out."""

@@ -49,31 +49,31 @@ class BackingStore:
 
     def read(self, number: int, offset: int, size: int) -> bytes:
         """Return the bytes, which are fewer only at the end of the file."""
-        return os.pread(self._find_descriptor(number), size, offset)
+        return os.pread(self.find_descriptor(number), size, offset)
 
     def write(self, number: int, offset: int, data: bytes | memoryview) -> None:
         """Write all of the data."""
-        descriptor = self._find_descriptor(number)
+        descriptor = self.find_descriptor(number)
         written = os.pwrite(descriptor, data, offset)
         while written < len(data):  # the next attempt reports the reason
             written += os.pwrite(descriptor, data[written:], offset + written)
 
     def resize(self, number: int, size: int) -> None:
         """Cut the file off, or extend it with a hole."""
-        os.ftruncate(self._find_descriptor(number), size)
+        os.ftruncate(self.find_descriptor(number), size)
 
     def punch_hole(self, number: int, start: int, end: int) -> None:
         """Turn a range, which must not be empty, into zeros."""
-        libc.call("fallocate", self._find_descriptor(number), _PUNCH_HOLE, start, end - start)
+        libc.call("fallocate", self.find_descriptor(number), _PUNCH_HOLE, start, end - start)
 
     def list_extents(self, number: int, start: int, end: int) -> list[tuple[int, int]]:
         """Return the parts of the range that are not holes."""
-        return list(find_extents(self._find_descriptor(number), start, end))
+        return list(find_extents(self.find_descriptor(number), start, end))
 
     def is_hole(self, number: int, offset: int) -> bool:
         """Return whether the byte is in a hole. Unlike `list_extents`, this does not search for the end of data."""
         try:
-            return os.lseek(self._find_descriptor(number), offset, os.SEEK_DATA) != offset
+            return os.lseek(self.find_descriptor(number), offset, os.SEEK_DATA) != offset
         except OSError as error:
             if error.errno != errno.ENXIO:
                 raise
@@ -95,7 +95,8 @@ class BackingStore:
             os.close(descriptor)
         shutil.rmtree(STORE_NAME, dir_fd=self.covered)
 
-    def _find_descriptor(self, number: int) -> int:
+    def find_descriptor(self, number: int) -> int:
+        """Return a descriptor that stays open at least until the next call."""
         if number not in self._descriptors:
             return self._open(number)
         self._descriptors.move_to_end(number)

@@ -15,7 +15,7 @@ from itertools import accumulate
 from pathlib import Path
 from random import Random
 
-from .. import mounts
+from .. import crash_data, mounts
 from . import power_loss
 from .connection import Connection
 from .disk import VolatileDisk
@@ -26,13 +26,17 @@ from .inodes import format_path
 from .labels import Labeller
 from .mount import abort_requests, mount
 from .node_ids import NodeIds
+from .operations import Operation
 from .page_cache import PageCache
 from .points import CrashPoints
 from .protocol import ROOT_ID
 from .sync import SyncHandler
-from .transfer import export_disk, load_disk
+from .transfer import export_disk, list_entries, load_disk
 
-VERBS = ("set_faults", "counts", "sync_all", "lose_power", "keep_failed_writes", "corrupt", "repair", "stop")
+VERBS = (
+    *("set_faults", "counts", "sync_all", "lose_power", "keep_failed_writes", "corrupt", "repair", "stop"),
+    *("skip_points", "list_operations", "write_archive"),
+)
 _MS_PER_S = 1000
 
 _BITS_PER_BYTE = 8
@@ -95,10 +99,12 @@ class Daemon:
         with self._lock:
             return dataclasses.asdict(self._faults.counts)
 
-    def sync_all(self) -> None:
+    def sync_all(self, is_by_node: bool = False) -> None:
         """Make everything durable, whatever faults are active. The first call marks the end of the node's setup."""
         self._collect_mapped_pages()
         with self._lock:
+            if is_by_node:
+                self._disk.operations.add(Operation("sync", b""))
             self._disk.sync_all()
             self._faults.counts.synced += 1
             if not self._has_synced_all:
@@ -139,6 +145,26 @@ class Daemon:
         with self._bypass_kernel():
             self._faults.has_misread = False
             repair(self._disk)
+
+    def skip_points(self, is_skipping: bool) -> None:
+        """Neither count, hold nor list operations while the harness changes the files, instead of the node."""
+        with self._lock:
+            self.points.is_skipping = self._disk.operations.is_paused = is_skipping
+
+    def list_operations(self) -> dict[str, object]:
+        """See `OperationLog.describe`."""
+        self._collect_mapped_pages()
+        with self._lock:
+            return self._disk.operations.describe()
+
+    def write_archive(self, target: str) -> str | None:
+        """Copy the newest tree to a tar file. Return why that was not possible, which is no failure of the layer."""
+        with self._lock:
+            try:
+                crash_data.write_archive(Path(target), list_entries(self._disk))
+            except OSError as error:
+                return str(error)
+        return None
 
     def stop(self, export: bool = False) -> None:
         """Unmount. With `export`, the newest tree replaces what the covered directory held before the mount."""

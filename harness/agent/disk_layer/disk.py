@@ -18,6 +18,7 @@ from .backing_store import BackingStore
 from .file import MAX_FILE_SIZE, Batch, Discard, File
 from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink
 from .journal import Journal, NameChange
+from .operations import Operation, OperationLog
 
 MAX_NAME_SIZE = 255
 WRITE_BACK_S = 30.0  # vm.dirty_expire_centisecs
@@ -47,6 +48,7 @@ class VolatileDisk:
         self.root = Directory(next(self._numbers), root)
         self.root.name_count = 1
         self.journal = Journal(clock, self.release)
+        self.operations = OperationLog(clock)
         self.files: dict[int, File] = {}
         """All that have content in the store, with or without a name."""
         self.dirty_since: dict[File, float] = {}
@@ -135,6 +137,8 @@ class VolatileDisk:
                 inode.changed_ns = directory.changed_ns
                 self.touch(inode)
         sequence = self.journal.add_names(description, changes)
+        call, _, path = description.partition(b" ")
+        self.operations.add(Operation(call.decode(), path, sequence=sequence))
         self._limit_journal()
         return sequence
 
@@ -148,6 +152,7 @@ class VolatileDisk:
             self._note_layout_change(file)
         undo_size = file.undo_size
         file.write(offset, data, self.journal.sequence, is_mapped)
+        self._log_change(file, "write-mapped" if is_mapped else "write", span=(offset, offset + len(data)))
         self._note_change(file, undo_size)
 
     def send_to_drive(self, file: File) -> None:
@@ -196,7 +201,16 @@ class VolatileDisk:
 
     def _discard(self, file: File, change: Discard) -> None:
         undo_size = file.undo_size
-        self._note_change(file, undo_size, can_undo=file.discard(change, self.journal.advance()))
+        can_undo = file.discard(change, self.journal.advance())
+        if change.end < MAX_FILE_SIZE:
+            self._log_change(file, "punch-hole", f"{change.end - change.start} bytes at {change.start}")
+        else:
+            self._log_change(file, "resize", f"to {change.start} bytes")
+        self._note_change(file, undo_size, can_undo=can_undo)
+
+    def _log_change(self, file: File, call: str, detail: str = "", span: tuple[int, int] | None = None) -> None:
+        rollback = file.batches[-1].rollback
+        self.operations.add(Operation(call, file.find_path(), detail, file=file, span=span, rollback=rollback))
 
     def _note_change(self, file: File, former_undo_size: int, *, can_undo: bool = True) -> None:
         file.modified_ns = file.changed_ns = time.time_ns()
@@ -216,6 +230,7 @@ class VolatileDisk:
         For a file, ext4 commits the journal only if that has a change of the file which the call has to save. Unlike
         this model, it commits nothing after an overwrite too soon after the previous one to change the file's time.
         """
+        self.operations.add(Operation("fdatasync" if data_only else "fsync", inode.find_path()))
         self._flush_drive()
         is_changed = (inode.layout_changed_in if data_only else inode.changed_in) == self.journal.transaction
         if not isinstance(inode, File) or inode.unwritten or is_changed:
@@ -224,8 +239,10 @@ class VolatileDisk:
             self.journal.sync(inode)
         if isinstance(inode, File) and inode.batches:
             self.undo_size -= inode.undo_size
+            synced = inode.batches[-1].rollback
             inode.sync()
             if inode.batches:
+                self.operations.follow_dropped_pages(inode, synced)
                 self.undo_size += inode.undo_size
                 self._limit_undo_logs()
             else:

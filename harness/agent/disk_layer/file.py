@@ -11,7 +11,7 @@ change of size is in the journal itself, so it can be durable while the writes b
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -48,6 +48,14 @@ class Discard(NamedTuple):
     end: int = MAX_FILE_SIZE
 
 
+@dataclass(slots=True, eq=False)
+class Rollback:
+    """What a power failure did to a batch: it restored these pages, and cut the file off at that size."""
+
+    pages: Collection[int] = ()
+    size: int = MAX_FILE_SIZE
+
+
 @dataclass(slots=True)
 class Batch:
     """Either consecutive writes, or one `discard`, which is atomic."""
@@ -60,6 +68,7 @@ class Batch:
     """The journal's sequence number at the latest write."""
     sealed_by: int | None = None
     """The sequence number whose commit makes this batch durable on ext4."""
+    rollback: Rollback = field(default_factory=Rollback)
 
 
 def list_pages(start: int, end: int) -> range:

@@ -102,6 +102,8 @@ class NameHandlers:
         directory = self._ids.get_directory(request.node_id)
         if name is not None:
             _require_unused(directory, name)
+        if self._faults.is_full:
+            self._disk.operations.add_failure("create", directory.build_path(name or b""), errno.ENOSPC)
         self._faults.require_space()
         attributes = inherit_group(directory, Attributes(mode, request.uid, request.gid))
         inode = self._disk.create_inode(attributes, target=target, device=device)
@@ -345,6 +347,9 @@ class FileHandlers:
         if (lacks_space or self._faults.write_error) and not is_mapped:
             # The kernel has already copied the data into its cache, and newer versions leave it there after an error.
             self._cache.evict_soon(request.node_id)
+            self._disk.operations.add_failure(
+                "write", file.find_path(), errno.ENOSPC if self._faults.is_full else errno.EIO
+            )
             self._faults.require_space()
             raise RefusedError(self._faults.fail())
         self._disk.write(file, offset, request.body[WRITE_IN.size : WRITE_IN.size + size], is_mapped)
@@ -365,7 +370,8 @@ class FileHandlers:
             raise RefusedError(errno.EOPNOTSUPP)
         if end > MAX_FILE_SIZE:
             raise RefusedError(errno.EFBIG)
-        if reserves and file.needs_space(start, end):
+        if reserves and self._faults.is_full and file.needs_space(start, end):
+            self._disk.operations.add_failure("allocate", file.find_path(), errno.ENOSPC)
             self._faults.require_space()
         if mode & _CLEARING_MODES:
             self._disk.punch_hole(file, start, end)

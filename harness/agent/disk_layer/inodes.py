@@ -34,10 +34,15 @@ class Inode:
         self.size = 0
         self.accessed_ns = self.modified_ns = self.changed_ns = time.time_ns()
         self.name_count = 0
+        self.last_name: tuple[Directory, bytes] | None = None
         self.hold_count = 0
         """How many reasons there are to keep it without a name: the kernel knows it, or its removal can be undone."""
         self.changed_in = self.layout_changed_in = 0
         """The journal's transactions that `fsync` and `fdatasync` wait for: ext4's i_sync_tid and i_datasync_tid."""
+
+    def find_path(self) -> bytes:
+        """Return the path that it was given last, even if it has lost that. Empty for the root."""
+        return b"" if self.last_name is None else self.last_name[0].build_path(self.last_name[1])
 
     def count_links(self) -> int:
         """Return `st_nlink`."""
@@ -74,6 +79,7 @@ class Directory(Inode):
         if inode is not None:
             self.entries[name] = inode
             inode.name_count += 1
+            inode.last_name = self, name
             if isinstance(inode, Directory):
                 inode.parent, inode.name = self, name
                 self._subdirectory_count += 1

@@ -27,7 +27,7 @@ from .labels import OPERATIONS, Labeller
 from .protocol import Opcode
 from .sync import is_being_killed
 
-VERBS = ("watch_points", "claim_point", "find_hold_state", "release_point", "note_kill", "count_points", "skip_points")
+VERBS = ("watch_points", "claim_point", "find_hold_state", "release_point", "note_kill", "count_points")
 
 MAX_HOLD_S = 7.0
 """Less than the 10 s after which a daemon counts as failed, since some of its verbs may wait for a held call."""
@@ -72,7 +72,7 @@ class CrashPoints:
         self._passed: dict[str, None] = {}
         self._hold: _Hold | None = None
         self._claimed: _Hold | None = None
-        self._is_skipping = False
+        self.is_skipping = False
 
     @property
     def is_holding(self) -> bool:
@@ -123,11 +123,6 @@ class CrashPoints:
             self._abandon_killed()
             self._end_hold(KILLED)
 
-    def skip_points(self, is_skipping: bool) -> None:
-        """Neither count nor hold while the harness changes the files, instead of the node."""
-        with self._has_hold:
-            self._is_skipping = is_skipping
-
     def count_points(self, reset: bool = False) -> dict[str, int]:
         """Return how often the node has come to each point."""
         with self._has_hold:
@@ -174,11 +169,11 @@ class CrashPoints:
         if opcode in (Opcode.FSYNC, Opcode.FSYNCDIR):
             return self._reach(point, path)
         is_named = self._watch is not None and f"before {OPERATIONS[opcode]}" in self._watch.pattern.pattern
-        return is_named and opcode in _NEED_SPACE and not self._is_skipping and self._hold_if_watched(point, path)
+        return is_named and opcode in _NEED_SPACE and not self.is_skipping and self._hold_if_watched(point, path)
 
     def _reach(self, point: str, path: bytes) -> bool:
         """Count the point, and return whether a hold begins there."""
-        if self._is_skipping or (len(self._counts) >= MAX_POINTS and point not in self._counts):
+        if self.is_skipping or (len(self._counts) >= MAX_POINTS and point not in self._counts):
             return False
         self._counts[point] += 1
         if self._watch is not None:

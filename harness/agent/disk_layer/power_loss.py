@@ -8,7 +8,7 @@ from random import Random
 from typing import TypedDict
 
 from .disk import VolatileDisk
-from .file import PAGE_SIZE, Batch, DamagedPage, File, list_pages
+from .file import MAX_FILE_SIZE, PAGE_SIZE, Batch, DamagedPage, File, list_pages
 from .inodes import Inode, format_path
 
 MAX_REPORTED = 20
@@ -41,10 +41,12 @@ def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random, m
         journal.retire(record for record in journal.records.values() if record.sequence <= last_commit)
     elif torn:
         journal.retire(record for record in journal.records.values() if random.random() < _SURVIVAL_CHANCE)
-    names = [format_path(record.description) for record in journal.undo_all() if record.description]
+    undone = journal.undo_all()
+    names = [format_path(record.description) for record in undone if record.description]
     _recount_names(disk)
     paths = _map_paths(disk)
 
+    vanished = {file for file in disk.files.values() if file not in paths and (file in former_paths or file.batches)}
     lost_sizes: Counter[str] = Counter()
     for file in list(disk.files.values()):
         if file in paths:
@@ -56,6 +58,7 @@ def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random, m
         disk.clear_log(file)
         file.hold_count, file.emptied_by = 0, None
         disk.delete_if_unused(file)
+    disk.operations.note_power_failure({record.sequence for record in undone}, vanished)
     return Losses(
         files=dict(lost_sizes.most_common(MAX_REPORTED)),
         bytes=lost_sizes.total(),
@@ -108,11 +111,12 @@ def _roll_back_to_commit(file: File, last_commit: int, random: Random | None, mi
     for batch in filter(is_committed, undone):
         if batch.discard:
             file.apply(batch.discard)
+            batch.rollback.size = MAX_FILE_SIZE
     return lost_size
 
 
 def _undo(file: File, batch: Batch) -> int:
-    lost_size = _restore(file, batch.old_pages, batch.old_size)
+    lost_size = _restore(file, batch, batch.old_pages, batch.old_size)
     return 0 if batch.discard else lost_size
 
 
@@ -126,7 +130,7 @@ def _tear_in_order(file: File, batch: Batch, random: Random, midway: bool) -> in
     pages = _draw_lost_pages(batch, random)
     if size > batch.old_size:  # the first appended bytes share a page with the last old ones
         pages.pop(batch.old_size // PAGE_SIZE, None)
-    return _restore(file, pages, size)
+    return _restore(file, batch, pages, size)
 
 
 def _tear_freely(file: File, batch: Batch, random: Random) -> int:
@@ -139,16 +143,17 @@ def _tear_freely(file: File, batch: Batch, random: Random) -> int:
     for page in random.sample(appended, random.randint(0, min(len(appended), _MAX_HOLES))):
         if page not in batch.old_pages:
             pages[page] = file.read(page * PAGE_SIZE, max(0, batch.old_size - page * PAGE_SIZE))
-    return _restore(file, pages, size)
+    return _restore(file, batch, pages, size)
 
 
 def _draw_lost_pages(batch: Batch, random: Random) -> dict[int, bytes]:
     return {page: old for page, old in sorted(batch.old_pages.items()) if random.random() >= _SURVIVAL_CHANCE}
 
 
-def _restore(file: File, pages: dict[int, bytes], size: int) -> int:
+def _restore(file: File, batch: Batch, pages: dict[int, bytes], size: int) -> int:
     """Put back old pages and a size, and return how many bytes were changed or cut off."""
     lost_size = _measure_data(file, size)
+    batch.rollback.pages, batch.rollback.size = set(pages), size
     file.store.resize(file.number, size)
     file.size = size
     for page, old in pages.items():

@@ -6,9 +6,11 @@ import errno
 import os
 import shutil
 import stat
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from ..crash_data import Entry
 from .backing_store import STORE_NAME, BackingStore, find_extents
 from .disk import VolatileDisk
 from .file import File
@@ -47,6 +49,18 @@ def export_disk(disk: VolatileDisk) -> None:
     disk.store.destroy()
     for inode, path in reversed(paths.items()):  # a directory's mode may forbid changes to its children
         _export_attributes(inode, b"/proc/self/fd/%d/%b" % (covered, path))
+
+
+def list_entries(disk: VolatileDisk) -> Iterator[Entry]:
+    """Yield the newest tree for an archive. Reading the mount would be slow, and count as the node's reads."""
+    for path, inode in ((b"", disk.root), *disk.root.walk()):
+        entry = Entry(path, inode.attributes.mode, inode.modified_ns)
+        if isinstance(inode, File):
+            yield entry._replace(content=disk.store.find_descriptor(inode.number))
+        elif isinstance(inode, SymbolicLink):
+            yield entry._replace(content=inode.target)
+        elif isinstance(inode, Directory):
+            yield entry
 
 
 def _load_tree(disk: VolatileDisk, root: bytes) -> None:

@@ -161,7 +161,7 @@ class Daemon:
         """Tell the disk layer of a sync or syncfs, which FUSE does not pass on. The machine's disks are left alone."""
         assert self._options.disk_socket is not None
         try:
-            layer_rpc.call(self._options.disk_socket, "sync_all")
+            layer_rpc.call(self._options.disk_socket, "sync_all", is_by_node=True)
         except OSError as error:
             if notification.is_waiting():  # nothing was promised to a process that has been killed
                 self._report(f"a sync did not reach the disk layer: {error}")

@@ -11,12 +11,14 @@ file, because the agent may have been replaced by then. Orphans that a signal ki
 file.
 
 It also limits the size of the node's log, which could otherwise fill the disk, especially after the harness was killed.
+And it notes when the logs grow, since a line's own timestamp may be missing, or come from a skewed clock.
 """
 
 import ctypes
 import json
 import os
 import re
+import select
 import subprocess
 import sys
 import threading
@@ -47,6 +49,18 @@ EXIT_POSITIONS_FILE = "ends.positions"
 """A file beside the log with a line for each exit of a command: its pid, how many bytes were printed by its start and
 by its exit, and for how many milliseconds nothing had been printed by then.
 """
+
+OTHER_LOGS_FILE = "other-logs.json"
+"""A file beside the log with the paths of the node's other logs, relative to it."""
+
+TIMES_FILE = ".times"
+"""A file beside the log. Each line has a time of the monotonic clock, an event and a number: `start 0`, `exit STATUS`,
+or the index of a log and how many bytes it had by then. The log itself has the index 0, and the others follow.
+"""
+_IN_MODIFY = 0x2
+_FILE_TIME_ERROR_NS = 4_000_000
+_MIN_NOTE_PAUSE_S, _PAUSE_PER_NOTE_S = 0.004, 5e-7
+"""The pause grows with the number of notes, so that an hour of incessant output takes only a few megabytes."""
 
 
 def lock_log(descriptor: int, is_exclusive: bool = False) -> None:
@@ -86,9 +100,9 @@ def _build_gap(descriptor: int, size: int, patterns: Sequence[str]) -> bytes:
     return b"\n".join([b"...", *kept])[: MAX_GAP_BYTES - len(marker) - 1] + b"\n" + marker
 
 
-def _read_kept_patterns(log: str | os.PathLike[str]) -> list[str]:
+def _read_list(log: str | os.PathLike[str], name: str = KEPT_PATTERNS_FILE) -> list[str]:
     try:
-        with open(os.path.join(os.path.dirname(log), KEPT_PATTERNS_FILE), encoding="utf-8") as file:
+        with open(os.path.join(os.path.dirname(log), name), encoding="utf-8") as file:
             return list(json.load(file))
     except FileNotFoundError:
         return []
@@ -100,7 +114,7 @@ def read_log(path: str | os.PathLike[str]) -> bytes:
         lock_log(log.fileno())
         if (size := os.fstat(log.fileno()).st_size) <= MAX_LOG_BYTES:
             return log.read(size)
-        gap = _build_gap(log.fileno(), size, _read_kept_patterns(path))
+        gap = _build_gap(log.fileno(), size, _read_list(path))
         return log.read(HEAD_BYTES) + gap + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES)
 
 
@@ -112,7 +126,7 @@ def shorten_log(path: str | os.PathLike[str], patterns: Sequence[str] = ()) -> N
     with suppress(OSError), open(path, "r+b", buffering=0) as log:
         lock_log(log.fileno(), is_exclusive=True)
         if (size := os.fstat(log.fileno()).st_size) > MAX_LOG_BYTES:
-            gap = _build_gap(log.fileno(), size, patterns or _read_kept_patterns(path))
+            gap = _build_gap(log.fileno(), size, patterns or _read_list(path))
             log.seek(HEAD_BYTES)
             log.write(gap + os.pread(log.fileno(), _TAIL_BYTES, size - _TAIL_BYTES))
             # Keep what was appended meanwhile: it may explain why the node exited.
@@ -147,13 +161,50 @@ def _shorten_log_periodically(path: str) -> None:
         time.sleep(_LOG_PERIOD_S)
 
 
+class _Times:
+    """Appends to `TIMES_FILE`, if possible."""
+
+    def __init__(self, log: str) -> None:
+        directory = os.path.dirname(log)
+        self._path = os.path.join(directory, TIMES_FILE)
+        self._logs = [log, *(os.path.join(directory, name) for name in _read_list(log, OTHER_LOGS_FILE))]
+        self._sizes: dict[str, int] = {}
+
+    def note(self, event: object, number: int, age_ns: int = 0) -> None:
+        with suppress(OSError), open(self._path, "a", encoding="ascii") as file:
+            file.write(f"{time.monotonic_ns() - age_ns} {event} {number}\n")
+
+    def note_growth(self) -> None:
+        """Date new output by the file's own time, which does not depend on when this process gets to run."""
+        for index, path in enumerate(self._logs):
+            with suppress(OSError):
+                if (size := os.stat(path).st_size) != self._sizes.get(path, 0):
+                    self._sizes[path], (printed, silent_s) = size, _measure_log(path)
+                    self.note(index, printed, max(0, int(silent_s * 1e9) - _FILE_TIME_ERROR_NS))
+
+    def follow(self) -> None:
+        """Note all growth, forever. Without inotify, of which a user has few instances, the times are less exact."""
+        libc, pause_s = ctypes.CDLL(None), _MIN_NOTE_PAUSE_S
+        descriptors = [descriptor] if (descriptor := libc.inotify_init1(os.O_CLOEXEC)) >= 0 else []
+        while True:
+            for path in self._logs:  # each time, because a log may appear later, or be replaced
+                libc.inotify_add_watch(descriptor, os.fsencode(path), _IN_MODIFY)
+            self.note_growth()
+            time.sleep(pause_s)
+            if select.select(descriptors, [], [], _LOG_PERIOD_S)[0]:
+                os.read(descriptor, 1 << 16)
+                pause_s += _PAUSE_PER_NOTE_S
+
+
 def supervise(record: str, orphans: str, command: list[str], variables: dict[str, str], output: str) -> None:
     """Run the command, print its pid or the error, and return when all its descendants have exited.
 
     `record` and `orphans` are the files for exit statuses, and `output` is the log.
     """
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-    start, _ = _measure_log(output)
+    (start, _), times = _measure_log(output), _Times(output)
+    times.note_growth()
+    times.note("start", 0)
     try:
         with open(output, "ab") as log:
             child = subprocess.Popen(
@@ -169,6 +220,7 @@ def supervise(record: str, orphans: str, command: list[str], variables: dict[str
         return
     print(json.dumps({"pid": child.pid}), flush=True)
     threading.Thread(target=_shorten_log_periodically, args=(output,), daemon=True).start()
+    threading.Thread(target=times.follow, daemon=True).start()
     while True:
         try:
             pid, status = os.wait()
@@ -177,6 +229,8 @@ def supervise(record: str, orphans: str, command: list[str], variables: dict[str
             return
         if pid == child.pid:
             child.returncode = os.waitstatus_to_exitcode(status)
+            times.note_growth()
+            times.note("exit", child.returncode)
         if pid == child.pid or (os.WIFSIGNALED(status) and child.returncode is None):
             _record_exit_position(pid, output, start)
             with open(record if pid == child.pid else orphans, "a", encoding="ascii") as file:

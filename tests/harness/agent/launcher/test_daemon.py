@@ -25,7 +25,7 @@ def test_a_sync_returns_only_after_the_disk_layer_has_answered(tmp_path, command
     ):
         disk.settimeout(TIMEOUT_S)
         seen = []
-        layer_rpc.answer(disk, {"sync_all": lambda: seen.append((daemon.output("echo"), program.poll()))})
+        layer_rpc.answer(disk, {"sync_all": lambda is_by_node: seen.append((daemon.output("echo"), program.poll()))})
         assert seen == [("\n", None)]  # another launch went ahead, while this one still waited
         assert program.wait(TIMEOUT_S) == 0
         assert daemon.call("problems") == []
