@@ -54,6 +54,9 @@ HELPER_LOGS = "helper-logs"
 PRINTED_LINES = "output.jsonl"
 """What a simulated program printed, and when, in its node's directory; see `environments.sim.programs.output`."""
 
+LOG_TIMES = "log-times.json"
+"""When a real node printed what, in its directory; see `environments.log_times`."""
+
 IMAGE_CREATOR = "splitbrain"
 """The creator in the metadata of images, by which `prune` tells them from those of a user."""
 

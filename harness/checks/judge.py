@@ -40,6 +40,7 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import Program
 from splitbrain.harness.test import Test
+from splitbrain.harness.variables import Occurrence
 
 _SAFETY_CHECKS = ("linearizable", "invariants")
 
@@ -58,6 +59,7 @@ class Results(msgspec.Struct, frozen=True):
     `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     `images` has the id of the image of each Compose service, or of each image that the adapter names.
     `requests` says what was asked and what happened. `downtime` and `excuses` are those of `cluster.ledger`.
+    `settings` are those of the system that were given or drawn. For `variables`, see `harness.variables`.
     """
 
     verdict: Verdict
@@ -95,6 +97,8 @@ class Results(msgspec.Struct, frozen=True):
     requests: Sequence[Request] = ()
     downtime: Sequence[Downtime] = ()
     excuses: Sequence[Excuse] = ()
+    settings: Mapping[str, str] | UnsetType = UNSET
+    variables: Sequence[Occurrence] | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:

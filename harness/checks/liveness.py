@@ -38,7 +38,7 @@ _NON_STALL_ERRORS = (CONTENDED, "session_expired", "unreachable")
 nodes that are starting.
 """
 
-_RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
+RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
 _MAX_PRINTED_KEYS = 5
 _UNCAUGHT_EXCEPTION = 1
 """The exit code of Python after an exception that nothing caught."""
@@ -103,7 +103,7 @@ def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_
     """Return the violation for a cluster that did not become healthy. `last_event` completes "after the last ..."."""
     rule, joined = f"liveness the cluster was not healthy s after the last {last_event}", Problem.combine([problem])
     # Waiting longer does not help a node that has exited, and the runner may not have waited for the whole limit.
-    when, hint = ("After", "") if joined.endings else (f"{limit_s:g} s after", f" {_RECOVERY_HINT}")
+    when, hint = ("After", "") if joined.endings else (f"{limit_s:g} s after", f" {RECOVERY_HINT}")
     return _build_liveness_violation(
         f"{rule} {joined.rule}",
         f"the cluster did not recover. {when} the last {last_event} it was not healthy: {problem}.{hint}",
@@ -144,7 +144,7 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
     return _build_liveness_violation(
         rule,
         f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
-        f"{_format_key_count(keys)} not served: {names}{more}. {_RECOVERY_HINT}",
+        f"{_format_key_count(keys)} not served: {names}{more}. {RECOVERY_HINT}",
         keys,
         limit_s,
         legacy_rule=f"{rule} {without_details(names)}".strip(),
@@ -157,7 +157,7 @@ def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequen
     return _build_liveness_violation(
         f"liveness keys were not served within s while only {names} was in force",
         f"the cluster did not serve every key. While only {names} was active, {_format_key_count(keys)} not served for "
-        f"{limit_s:g} s. {_RECOVERY_HINT}",
+        f"{limit_s:g} s. {RECOVERY_HINT}",
         keys,
         limit_s,
         lasting=lasting,

@@ -8,20 +8,27 @@ from typing import Annotated
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.store import DEFINITION, RESULTS
 
 
 def show_command(
     run: Annotated[str, Argument(help="A run or a campaign, by path or by name in the store.")],
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
+    timeline: Annotated[
+        bool, Flag("--timeline", help="Print the run's faults, events and log lines, merged in the order of time.")
+    ] = False,
     json: Annotated[bool, Flag("--json", help="Print only a JSON object.")] = False,
 ) -> None:
-    """Show a summary of one run, or the report of a campaign."""
+    """Show a summary or the timeline of one run, or the report of a campaign."""
     from splitbrain.harness.report.stored_runs import render_run_details
     from splitbrain.harness.stored_runs.run import read_results
     from splitbrain.harness.stored_runs.verification import read_run_row
 
     terminal = Terminal(json)
     path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
+    if timeline:
+        _show_timeline(run, path, terminal)
+        return
     if path is not None and (row := read_run_row(path.parent.parent, path)) is not None:
         if json:
             terminal.document(row)
@@ -29,6 +36,17 @@ def show_command(
             terminal.lines(render_run_details(path.parent.parent, row, read_results(path)))
         return
     _show_campaign(run, path, store, terminal)
+
+
+def _show_timeline(text: str, path: Path | None, terminal: Terminal) -> None:
+    from splitbrain.harness.replay.excerpt import merge_timeline
+
+    if path is None or not any((path / name).exists() for name in (DEFINITION, RESULTS)):
+        raise UsageError(f"{text}: --timeline needs the directory of one run; splitbrain runs lists them")
+    if terminal.json:
+        terminal.document({"run": str(path), "timeline": list(merge_timeline(path))})
+    else:
+        terminal.lines(map(str, merge_timeline(path)))
 
 
 def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal) -> None:

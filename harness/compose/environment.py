@@ -324,6 +324,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._restarts.pop(node, None)
         if (service := self._unstarted.pop(self._current[node][NO_ROLE], None)) is not None:
             self._known_stopped.discard(self._current[node][NO_ROLE])
+            await self.crashes.record(node)
             await self._start_services([service])
         else:
             await super().start(node)

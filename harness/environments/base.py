@@ -25,6 +25,7 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import Listener, Measurement, PortUse, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.shaping import Traffic
+from splitbrain.harness.environments.crashes import CrashRecorder
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.points import CrashPoints, PointWatch
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting
@@ -352,6 +353,8 @@ class Machines(Runtime):
 
 class Programs(ABC):
     """What is possible only if the nodes are programs with files. Every action may raise `EnvironmentFailure`."""
+
+    crashes: CrashRecorder
 
     @abstractmethod
     async def kill_role(self, node: Node, role: str) -> bool:

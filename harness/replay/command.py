@@ -52,6 +52,12 @@ def replay_command(recorded: str, test: RecordedTest) -> str:
     return " ".join(["splitbrain replay", shell(recorded), *list_confirmations(test)])
 
 
+def bug_report_command(run: str, test: RecordedTest) -> str:
+    """Return the command that writes a bug report on a run of the test."""
+    flags = user_code_flags(test.system, test.workload)
+    return " ".join(["splitbrain export", shell(run), "--bug-report bug-report", *flags])
+
+
 def scenario_command(file: str, test: RecordedTest) -> str:
     """Return the command that runs a scenario file that was written for the test."""
     return " ".join(["splitbrain run --scenario", shell(file), *list_confirmations(test)])

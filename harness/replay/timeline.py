@@ -23,15 +23,27 @@ from splitbrain.checkers.history import HistoryError, Process
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import logs
+from splitbrain.harness.checks.crashes import ExitRow
 from splitbrain.harness.cluster.ledger import LOGS
+from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.environments.sim.programs.output import PrintedLine, read_printed_lines
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults.events import EventFault, correct_delay
-from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
+from splitbrain.harness.nodes.location import describe_status
 from splitbrain.harness.nodes.runtime import Origin
+from splitbrain.harness.run.monitors import read_samples
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import HISTORY, PRINTED_LINES
-from splitbrain.harness.stored_runs.run import SavedResults, SavedTest, convert_or_none, read_results, read_test
+from splitbrain.harness.stored_runs.logs import read_log_times, read_logs
+from splitbrain.harness.stored_runs.run import (
+    SavedResults,
+    SavedTest,
+    convert_or_none,
+    read_events,
+    read_results,
+    read_test,
+)
 from splitbrain.harness.untrusted import MAX_INTEGER, BadRecord, Integer, node_files, require_file
 
 _MAX_OPERATIONS = 24
@@ -43,19 +55,24 @@ _MAX_PRINTED_LINES = 20
 _SMALL_HISTORY_BYTES = 1 << 20
 _MAX_TRACE_LINE_BYTES = 1 << 16
 
-Kind = Literal["fault", "heal", "node", "output", "operation", "violation", "omitted"]
+Kind = Literal["fault", "heal", "point", "node", "exit", "output", "operation", "violation", "omitted"]
 
 
 class TimelineEntry(msgspec.Struct, frozen=True):
-    """A line of a timeline. An operation is placed at its invocation. `is_evidence` marks proof of the violation."""
+    """A line of a timeline. An operation is placed at its invocation. `is_evidence` marks proof of the violation.
+
+    `node` is set if the entry is about only that node. The time is infinite if it is not known.
+    """
 
     time_s: float
     kind: Kind
     text: str
     is_evidence: bool = False
+    node: str = ""
 
     def __str__(self) -> str:
-        return f"{'*' if self.is_evidence else ' '} {self.time_s:8.3f} s  {self.kind:<9}  {self.text}"
+        time = f"{self.time_s:8.3f} s" if math.isfinite(self.time_s) else f"{'?':>8} s"
+        return f"{'*' if self.is_evidence else ' '} {time}  {self.kind:<9}  {self.text}"
 
 
 def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntry]:
@@ -68,9 +85,7 @@ def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntr
     if results is None or (violation := _find_violation(results, check)) is None:
         return []
     check = check or _first_failed_check(results)
-    violation_entry = _build_violation_entry(violation, results.origin)
-    if (printed_s := find_fatal_line_s(run, results, check)) is not None:
-        violation_entry = TimelineEntry(printed_s, "violation", short(violation.rule, 300), True)
+    violation_entry = _build_check_entry(run, results, check, violation)
     end_s = math.inf if violation_entry is None else violation_entry.time_s
     operations = [entry for entry in _build_operation_entries(run, violation.window) if entry.time_s <= end_s]
     earlier = [entry for entry in find_earlier_violations(results, check).values() if entry.time_s <= end_s]
@@ -78,6 +93,29 @@ def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntr
     entries = [*_build_context_entries(run, results, end_s), *operations, *printed, *earlier]
     entries.sort(key=lambda entry: entry.time_s)
     return [*entries, violation_entry] if violation_entry else entries
+
+
+def list_all_events(run: Path, results: SavedResults | None) -> list[TimelineEntry]:
+    """Return all of a run's faults, node events and violations, with the operations of its counterexamples."""
+    results = results or SavedResults(Verdict.UNKNOWN, "", faults=_recover_faults(run))
+    entries = [*(entry for entry, _ in _build_spans(run, results)), *_build_process_entries(run, results)]
+    for point in (row.point for row in results.fault_rows if row.point):
+        text = short(f"{point.node} is held at `{point.name}`, on {point.path}")
+        entries.append(TimelineEntry(_to_seconds(point.time_ns), "point", text, node=point.node))
+    for name in results.checks:
+        if (violation := _find_violation(results, name)) is not None:
+            entries += _build_operation_entries(run, violation.window, max_operations=len(violation.window))
+            entries.append(_build_check_entry(run, results, name, violation) or _build_undated_entry(results, name))
+    return sorted(dict.fromkeys(entries), key=lambda entry: entry.time_s)
+
+
+def _recover_faults(run: Path) -> object:
+    """Return the faults of a run that has no results, as those would have them."""
+    return msgspec.json.decode(msgspec.json.encode(fault_rows(read_events(run / HISTORY) or ())))
+
+
+def _build_undated_entry(results: SavedResults, check: str) -> TimelineEntry:
+    return TimelineEntry(math.inf, "violation", short(results.checks[check].reason, 300), True)
 
 
 def shorten(entries: Sequence[TimelineEntry], max_entries: int) -> list[TimelineEntry]:
@@ -88,10 +126,19 @@ def shorten(entries: Sequence[TimelineEntry], max_entries: int) -> list[Timeline
 
 
 def find_fatal_line_s(run: Path, results: SavedResults, check: str) -> float | None:
-    """Return when a simulated program printed the line that made this check fail, if that is how it failed."""
-    if check != LOGS:
+    """Return when a node printed the line that made this check fail, if that is how it failed, and that is known."""
+    if check != LOGS or (cited := logs.find_cited_line(run, results)) is None:
         return None
-    return logs.find_printed_s(logs.find_cited_line(run, results))
+    if cited.path.with_name(PRINTED_LINES).exists():
+        return logs.find_printed_s(cited)
+    line = next(islice(read_logs(run, results.origin).get(cited.path, ()), cited.number - 1, None), None)
+    return line.time_s if line and math.isfinite(line.time_s) else None
+
+
+def _build_check_entry(run: Path, results: SavedResults, check: str, violation: _Violation) -> TimelineEntry | None:
+    if (printed_s := find_fatal_line_s(run, results, check)) is not None:
+        return TimelineEntry(printed_s, "violation", short(violation.rule, 300), True)
+    return _build_violation_entry(violation, results.origin)
 
 
 def find_earlier_violations(results: SavedResults, check: str) -> dict[str, TimelineEntry]:
@@ -119,7 +166,14 @@ def violation_s(results: SavedResults, check: str) -> float | None:
     return entry.time_s if entry else None
 
 
-def list_counterexample_calls(results: SavedResults, check: str) -> Sequence[Call]:
+def find_violation_period(results: SavedResults, check: str) -> tuple[float, float]:
+    """Return the times of the first call of that check's counterexample, and of its violation; infinite if unknown."""
+    calls = (op.call_time for op in (_find_violation(results, check) or _Violation()).window)
+    begin_s = min((_to_seconds(time_ns) for time_ns in calls if time_ns is not None), default=math.inf)
+    return begin_s, math.inf if (end_s := violation_s(results, check)) is None else end_s
+
+
+def list_counterexample_calls(results: SavedResults, check: str | None) -> Sequence[Call]:
     """Return the last operations of that check's counterexample, if it has one."""
     return (_find_violation(results, check) or _Violation()).window[-_MAX_OPERATIONS:]
 
@@ -194,10 +248,12 @@ def _build_violation_entry(violation: _Violation, origin: Origin | None) -> Time
 # -- operations --------------------------------------------------------------------------------------------------------
 
 
-def _build_operation_entries(run: Path, window: Sequence[Call]) -> Iterator[TimelineEntry]:
+def _build_operation_entries(
+    run: Path, window: Sequence[Call], max_operations: int = _MAX_OPERATIONS
+) -> Iterator[TimelineEntry]:
     """Yield the operations of the counterexample, and all other operations if the test is a short script."""
     test = read_test(run)
-    evidence = {(op.process, op.call_time): op for op in window[-_MAX_OPERATIONS:]}
+    evidence = {(op.process, op.call_time): op for op in window[-max_operations:]}
     scripted = {(op.process, op.call_time): op for op in _read_scripted_operations(run, test)}
     for op_id, op in (scripted | evidence).items():
         if op.call_time is not None:
@@ -250,7 +306,7 @@ def _build_output_entries(run: Path, window: Sequence[Call], end_s: float) -> li
     ]
     shown = sorted((outputs[node][index].time, node, index) for _, node, index in sorted(ranked)[:_MAX_PRINTED_LINES])
     entries = [
-        TimelineEntry(time_ns / 1e9, "output", short(f"{node}: {outputs[node][index].text}"))
+        TimelineEntry(time_ns / 1e9, "output", short(f"{node}: {outputs[node][index].text}"), node=node)
         for time_ns, node, index in shown
     ]
     if omitted := sum(map(len, outputs.values())) - len(entries):
@@ -279,16 +335,22 @@ def _build_context_entries(run: Path, results: SavedResults, end_s: float) -> li
 
     One more entry counts the omitted events.
     """
-    spans = [
-        *build_fault_entries(run, results),
-        *((entry, -math.inf) for entry in _build_node_entries(run, results.origin)),
-    ]
-    spans = sorted((span for span in spans if span[0].time_s <= end_s), key=lambda span: span[0].time_s)
+    spans = sorted(
+        (span for span in _build_spans(run, results) if span[0].time_s <= end_s), key=lambda span: span[0].time_s
+    )
     earlier, last = spans[:-_MAX_CONTEXT_ENTRIES], [entry for entry, _ in spans[-_MAX_CONTEXT_ENTRIES:]]
     still_active = [entry for entry, until_s in earlier if until_s >= last[0].time_s][-_MAX_CONTEXT_ENTRIES:]
     if omitted := len(earlier) - len(still_active):
         last.insert(0, TimelineEntry(last[0].time_s, "omitted", f"{omitted} earlier fault and node events"))
     return [*still_active, *last]
+
+
+def _build_spans(run: Path, results: SavedResults) -> list[tuple[TimelineEntry, float]]:
+    """Return the faults and node events, each with the time until which it is relevant."""
+    traced = list(_build_node_entries(run, results.origin))
+    events = [*(traced or _build_election_entries(run, results)), *_build_exit_entries(run, results)]
+    events += _build_power_entries(run, results)
+    return [*((entry, -math.inf) for entry in events), *build_fault_entries(run, results)]
 
 
 def build_fault_entries(run: Path, results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
@@ -396,7 +458,59 @@ def _build_node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEn
             if not record.has_clock_of(origin):
                 break
             if (index or record.kind != "boot") and (text := record.text()):
-                yield TimelineEntry(record.time_s(origin), "node", short(f"{record.node} {text}"))
+                yield TimelineEntry(record.time_s(origin), "node", short(f"{record.node} {text}"), node=record.node)
+
+
+def _build_election_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
+    """Yield an entry when a node was first seen to lead: by the samples of its status, or else around the faults."""
+    claims = [(sample.time / 1e9, sample.node, sample.term if sample.leads else None) for sample in read_samples(run)]
+    nodes = {node for row in results.fault_rows for leaders in row.effect.leaders for node in leaders}
+    for row in () if claims else results.fault_rows:
+        for time_s, leaders, term in zip((row.begin, row.end), row.effect.leaders, row.effect.terms, strict=False):
+            claims += [(time_s or 0, node, term if node in leaders else None) for node in sorted(nodes)]
+    terms: dict[str, int | None] = {}
+    for time_s, node, led_term in sorted(claims, key=lambda claim: claim[0]):
+        if led_term is not None and led_term != terms.get(node):
+            yield TimelineEntry(
+                time_s, "node", short(f"{node} leads" + (f" term {led_term}" if led_term else "")), node=node
+            )
+        # A leader that gave no answer in between has not been elected again, if its term is the same.
+        terms[node] = led_term if led_term is not None else terms.get(node) or None
+
+
+def _build_exit_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
+    """Yield the exits that no fault explains. The results have the time at which each was noticed."""
+    rows = convert_or_none(results.exits, list[ExitRow]) or ()
+    times = read_log_times(run) if rows else {}
+    for row in rows:
+        exits = times.get(row.node, LogTimes()).exits
+        times_s = (time_ns / 1e9 for time_ns, status in exits if row.status in (status, 128 - status))
+        time_s = max((time_s for time_s in times_s if time_s <= row.time), default=row.time)
+        text = f"{row.node} exits with {row.signal or f'status {row.status}'}" + (f": {row.cause}" if row.cause else "")
+        yield TimelineEntry(time_s, "exit", short(text, 300), node=row.node)
+
+
+def _build_power_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
+    """Yield the moment of each power failure. That is near the end of its fault, until which writes stay volatile."""
+    rows = [row for row in results.fault_rows if "lost" in (row.evidence or {})]
+    times = read_log_times(run) if rows else {}
+    for row in rows:
+        end_s = row.begin if row.end is None else row.end
+        exits_s = [time_ns / 1e9 for node in row.nodes for time_ns, _ in times.get(node, LogTimes()).exits]
+        time_s = max((time_s for time_s in exits_s if row.begin <= time_s <= end_s), default=end_s)
+        yield TimelineEntry(time_s, "fault", short(f"the power of {', '.join(row.nodes)} fails"))
+
+
+def _build_process_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
+    """Yield the starts of the nodes' processes, and the exits that faults explain."""
+    known = {(entry.node, entry.time_s) for entry in _build_exit_entries(run, results)}
+    for node, times in read_log_times(run).items():
+        yield from (
+            TimelineEntry(time_ns / 1e9, "node", short(f"{node} starts"), node=node) for time_ns in times.starts
+        )
+        for time_ns, status in times.exits:
+            if (node, time_ns / 1e9) not in known:
+                yield TimelineEntry(time_ns / 1e9, "exit", short(f"{node} {describe_status(status)}"), node=node)
 
 
 def first_leader(run: Path) -> str | None:

@@ -15,15 +15,16 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
-from splitbrain.harness.checks.coverage import error_shares
+from splitbrain.harness.checks.coverage import ErrorShare, error_shares
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.nemesis.scenario import list_single_roles
-from splitbrain.harness.replay.command import list_confirmations, replay_command, user_code_flags
+from splitbrain.harness.replay.command import bug_report_command, list_confirmations, replay_command, user_code_flags
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.signature import Signature
-from splitbrain.harness.store import HISTORY, PAGE
+from splitbrain.harness.store import PAGE
+from splitbrain.harness.stored_runs.run import SavedResults, SavedTest
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.systems.program import describe_programs
 from splitbrain.harness.test import Test
@@ -66,12 +67,12 @@ _TIMELINE_TITLE = "timeline, * marks the evidence"
 
 
 def render(test: Test, results: Results, run: Path) -> str:
-    """Return the full report: the timeline, the details of all checks, the summary, and last the verdict."""
+    """Return the full report: the summary, the timeline, the details of all checks, and last the verdict."""
     timeline = timeline_lines(run) if results.verdict == Verdict.INVALID else []
-    details = [line for check in results.checks.values() if check.detail for line in check.detail.split("\n")]
     # The detail of the invariants already lists all that are violated.
     further = [other.reason for name, check in results.checks.items() if name != "invariants" for other in check.others]
-    return _join_lines([*timeline, *details, *_render_summary(test, results, run, further)], results)
+    *summary, last = _render_summary(test, results, run, further)
+    return _join_lines([*summary, *timeline, *_list_details(results), last], results)
 
 
 def render_screen(test: Test, results: Results, run: Path) -> str:
@@ -83,17 +84,21 @@ def render_screen(test: Test, results: Results, run: Path) -> str:
     if len(further) > _MAX_FURTHER_FAILURES:
         shown = _MAX_FURTHER_FAILURES - 1
         further[shown:] = [f"{len(further) - shown} more violations; see the report page"]
-    summary = _render_summary(test, results, run, further)
-    details = [
-        line
-        for name, check in results.checks.items()
-        if check.detail and name != "invariants"
-        for line in check.detail.split("\n")
-    ]
-    free_lines = SCREEN_LINES - len(summary) - 1
-    details = _omit_middle(details, max(free_lines - _MIN_TIMELINE_LINES, _MIN_DETAIL_LINES))
+    *summary, last = _render_summary(test, results, run, further)
+    free_lines = SCREEN_LINES - len(summary) - 2
+    details = _list_details(results, skipped="invariants")
+    details = omit_middle(details, max(free_lines - _MIN_TIMELINE_LINES, _MIN_DETAIL_LINES))
     timeline = _render_short_timeline(run, max(free_lines - len(details), _MIN_TIMELINE_LINES))
-    return _join_lines([*timeline, *details, *summary], results)
+    return _join_lines([*summary, *timeline, *details, last], results)
+
+
+def _list_details(results: Results, skipped: str = "") -> list[str]:
+    """Return the details of the checks. Those of failed checks come last, and the counterexample last of all."""
+    checks = [
+        (check.verdict is Verdict.INVALID, name == "linearizable", name) for name, check in results.checks.items()
+    ]
+    details = (results.checks[name].detail for *_, name in sorted(checks, key=lambda key: key[:2]) if name != skipped)
+    return [line for detail in details if detail for line in detail.split("\n")]
 
 
 def timeline_lines(run: Path, signature: Signature | None = None) -> list[str]:
@@ -118,12 +123,12 @@ def _render_short_timeline(run: Path, max_lines: int) -> list[str]:
     return [f"{_TIMELINE_TITLE} (shortened; see the report page)", *map(str, shown)]
 
 
-def _omit_middle(lines: list[str], max_lines: int) -> list[str]:
+def omit_middle(lines: list[str], max_lines: int, source: str = "the report page") -> list[str]:
     """Shorten the lines to `max_lines`. Most of those kept are from the end, where a counterexample fails."""
     if len(lines) <= max_lines:
         return lines
     tail = max_lines - _DETAIL_HEAD_LINES - 1
-    notice = f"    ... {len(lines) - max_lines + 1} more lines; see the report page"
+    notice = f"    ... {len(lines) - max_lines + 1} more lines; see {source}"
     return [*lines[:_DETAIL_HEAD_LINES], notice, *lines[-tail:]]
 
 
@@ -133,30 +138,47 @@ def _join_lines(lines: Sequence[str], results: Results) -> str:
 
 
 def _render_summary(test: Test, results: Results, run: Path, further_failures: Sequence[str]) -> list[str]:
-    """Return the counts, the verdict of each check, the commands that reproduce the run, and where its files are.
-
-    Further failures and the most frequent client errors, read from the history, are listed too.
-    """
+    """Return what was tested, the counts, the verdict of each check and the run's files. The last is the next step."""
     level = next((check.isolation.level for check in results.checks.values() if check.isolation), None)
     lines = [
+        f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes",
+        *(f"{label:<14} {text}" for label, text in describe_subject(results, test) if label != "version"),
         *_render_counts(results),
+        *(_summarize_errors(results.errors) if results.verdict != Verdict.VALID else []),
         *check_lines(results.checks, results.reason, name_promise(test.workload, test.consistency or None, level)),
         *(f"also found     {reason}" for reason in further_failures),
         f"run directory  {run}",
         f"to run again   {results.command}",
     ]
+    if results.verdict != Verdict.VALID:
+        lines += [f"report page    {run / PAGE}"]
     if results.verdict == Verdict.INVALID:
+        lines.append(f"to read logs   splitbrain show {escape.shell(str(run))} --timeline")
+        lines.append(f"to report      {bug_report_command(str(run), test)}")
         lines.append(f"to replay      {replay_command(str(run), test)}")
         uses_simulator = test.environment == "sim" or (can_simulate(test.system) and not test.client)
         if test.operations is None and (uses_simulator or (test.hosts is None and not test.scenario)):
             flags = user_code_flags(test.system, test.workload) if uses_simulator else list_confirmations(test)
             lines.append(f"to shrink      {' '.join(['splitbrain shrink', escape.shell(str(run)), *flags])}")
-    lines += render_error_lines(run / HISTORY)
-    if results.verdict != Verdict.VALID:
-        lines += [f"report page    {run / PAGE}", "               open this file in a browser to see all the evidence"]
-    lines += [f"program        {program}" for program in describe_programs(results.programs)]
-    lines.append(f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes")
     return lines
+
+
+def describe_subject(results: Results | SavedResults, test: Test | SavedTest) -> list[tuple[str, str]]:
+    """Return the system's programs or else its version, and its settings, each with a label."""
+    programs = [("program", escape.short(program)) for program in describe_programs(results.programs)]
+    is_told = any(results.system_version == program.version for program in results.programs.values())
+    version = [("version", escape.short(results.system_version))] if results.system_version and not is_told else []
+    settings = ", ".join(f"{name}={value}" for name, value in (results.settings or {}).items()) or test.tuning
+    return [*programs, *version, *([("settings", escape.short(settings, 1000))] if settings else [])]
+
+
+def _summarize_errors(errors: Sequence[ErrorShare]) -> list[str]:
+    """Return one line, if clients had errors. Faults cause them, so they are seldom of interest."""
+    if not errors:
+        return []
+    count, share = sum(entry.count for entry in errors), sum(entry.share for entry in errors)
+    most = f"{errors[0].count} x {escape.short(errors[0].error, 100)}"
+    return [f"errors         {count} ({share:.1%} of operations); most often {most}"]
 
 
 def verdict_line(results: Results) -> str:

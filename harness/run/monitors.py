@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.exits import find_unexplained_exits
 from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, Cluster
+from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.escape import short
@@ -58,7 +59,7 @@ async def _describe_stray_listener(environment: Environment, node: Node, listene
         return (
             f"the command of {node} has ended, but {listeners} is still serving port {port}: {MUST_STAY_IN_FOREGROUND}"
         )
-    last_line = short(await environment.last_log_line(node) or "nothing", 500)
+    last_line = short(await quote_exit(environment, node) or "nothing", 500)
     outcome = f"was ended by {last.signal}" if last.signal else f"ended with exit code {last.code}"
     return f"{node} {outcome}, and last printed: {last_line}; port {port} is taken by {listeners}"
 
@@ -137,14 +138,3 @@ def read_samples(run: Path) -> list[StatusSample]:
         with suppress(BadRecord):
             samples.append(untrusted.decode_with(run / STATUS_LOG, line, decoder))
     return sorted(samples, key=lambda sample: sample.time)
-
-
-def find_log_offset(log: bytes, log_bytes: int) -> int | None:
-    """Return the offset in a fetched `node.log` for a sample's `log_bytes`; None if that part was removed."""
-    # Imported here, because simulated runs need none of what the supervisor imports.
-    from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
-
-    tail_offset, removed = find_gap(log[HEAD_BYTES : HEAD_BYTES + MAX_GAP_BYTES])
-    if log_bytes <= HEAD_BYTES or not removed:
-        return min(log_bytes, len(log))
-    return min(log_bytes - removed, len(log)) if log_bytes - removed >= tail_offset else None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -22,6 +23,7 @@ from splitbrain.harness.clients.base import ANSWERS, Client, finish_clients, is_
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import PAUSED
 from splitbrain.harness.environments.base import Capability, Deployment, Environment, Programs
+from splitbrain.harness.environments.crashes import NO_DATA_WANTED
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -59,6 +61,7 @@ from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.triggers import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run import monitors
+from splitbrain.harness.run.crashes import keep_crashes
 from splitbrain.harness.run.driver import Driver, Handler, Preparable, Worker
 from splitbrain.harness.run.fail_fast import ViolationWatch, is_due_for_check
 from splitbrain.harness.run.faults import select_run_faults
@@ -162,6 +165,8 @@ class Session:
             self._watch_first_start(self._source, self._control)
         elif self.test.tests_first_start:
             self.environment.first_start_watch = PointWatch((), "")
+        if isinstance(self.environment, Programs) and (self.test.drop_data or not self.system.keep_data):
+            self.environment.crashes.no_data = NO_DATA_WANTED
         remains = self.environment.cleanup_record()
         if remains is not None:
             self.undo_log = FileUndoLog(RunEntry(self.environment.name, str(self.directory.path), remains))
@@ -174,7 +179,7 @@ class Session:
                 with suppress(EnvironmentFailure):  # a crash may be why the run was aborted
                     await self.cluster.exits.poll()
         finally:
-            await self._tear_down()
+            await self._tear_down(is_interrupted=sys.exception() is not None)
 
     def close_history(self) -> None:
         """Flush and close the history. If that fails, the run counts as aborted."""
@@ -347,8 +352,8 @@ class Session:
                 name: earlier.get(name, row) if row.verdict is Verdict.VALID else row for name, row in rows.items()
             }
 
-    async def _tear_down(self) -> None:
-        """Stop any custom faults that are left, fetch the logs, remove the nodes and close the undo log.
+    async def _tear_down(self, is_interrupted: bool) -> None:
+        """Stop any custom faults that are left, fetch the logs and crashes, remove the nodes and close the undo log.
 
         Nothing is awaited between the last two steps, so a signal cannot separate them. Sets `leftovers` if teardown is
         incomplete.
@@ -363,6 +368,8 @@ class Session:
             self.observations.images = self.environment.images
             await stop_abandoned_faults(self.cluster)
             await self._fetch_logs()
+            if not is_interrupted:
+                await keep_crashes(self.test, self.cluster, self.observations, self.recorder, self.directory.path)
         finally:
             is_clean = False
             self.cluster.ledger.close()

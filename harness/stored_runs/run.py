@@ -33,6 +33,7 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.program import Program
 from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer, Word
+from splitbrain.harness.variables import Occurrence
 
 T = TypeVar("T")
 
@@ -103,6 +104,9 @@ class SavedResults(msgspec.Struct, frozen=True):
     requests: Sequence[Request] | None = None
     """None in the results of earlier releases."""
     excuses: Sequence[Excuse] = ()
+    exits: object = None
+    settings: Mapping[str, str] = {}
+    variables: Sequence[Occurrence] = ()
 
     @property
     def contradiction(self) -> str | None:

@@ -30,7 +30,9 @@ def test_a_cluster_forms_and_serves_every_client(play: Play, tmp_path: Path) -> 
             assert [await stage.read(reader) for reader in NODES] == [number] * len(NODES)
         await stage.environment.fetch(tmp_path / "fetched")
         for node in NODES:
-            assert {file.name for file in (tmp_path / "fetched" / node).iterdir()} == set(stage.ground.logs)
+            assert {file.name for file in (tmp_path / "fetched" / node).iterdir()} - {"log-times.json"} == set(
+                stage.ground.logs
+            )
             assert f'"node":"{node}"' in (tmp_path / "fetched" / node / "trace.jsonl").read_text()
         await stage.environment.fetch(stage.ground.directory)  # which may already contain the files
         assert stage.ground.said == []

@@ -16,6 +16,7 @@ import threading
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import islice
 from typing import TYPE_CHECKING, TextIO
 
 from splitbrain.harness import escape
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from splitbrain.checkers.result import Verdict
 
 _COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
+_BATCH_LINES = 1000
+"""A timeline can have a million lines, which would take long to print one by one."""
 _REFRESH_S = 0.25
 _MIN_COLUMN_WIDTH = 12
 """The width to which a column may shrink so that others stay whole."""
@@ -102,8 +105,9 @@ class Terminal:
 
     def lines(self, lines: Iterable[str], style: str = "") -> None:
         """Print lines of the result."""
-        for line in lines:
-            _print(escape.terminal(line), style=style)
+        remaining = map(escape.terminal, lines)
+        while batch := list(islice(remaining, _BATCH_LINES)):
+            _print("\n".join(batch), style=style)
 
     def document(self, content: object) -> None:
         """Print the one object of `--json`, on one line."""

@@ -38,6 +38,7 @@ from splitbrain.harness.environments.base import Capability, Node, NodeObservati
 from splitbrain.harness.environments.docker import containers
 from splitbrain.harness.environments.docker.base import EngineEnvironment
 from splitbrain.harness.environments.docker.execution import MARK_VARIABLE, ContainerCommand, kill_commands
+from splitbrain.harness.environments.log_times import LogTimes, list_other_logs, parse_times
 from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
@@ -177,6 +178,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
     async def start(self, node: Node) -> None:
         await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
+        await self.crashes.record(node)
         for name in self._role_containers(node).values():
             await self._call_container(f"start {node}", name, containers.start)
             self._known_stopped.discard(name)
@@ -328,6 +330,15 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
         for node in self.nodes:
             self.spawn(subscribe(node))
+
+    async def _read_times(self, node: Node) -> LogTimes:
+        """Ask the engine, which dates each line. The containers have no supervisor."""
+        asked_ns, engine_s = self.now_ns(), await self._engine.call("ask for the time", containers.read_engine_time)
+        origin_ns = self._align_clock(int(engine_s * 1e9), asked_ns, self.origin.wall_ns)
+        read = partial(containers.list_log_times, names=self._log_containers(node), since=self._logs_since)
+        marks = await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
+        logs = parse_times("", list_other_logs(self._system.logs), 0).logs
+        return LogTimes({**logs, _LOG_FILE: [(int(time_s * 1e9) - origin_ns, size) for time_s, size in marks]})
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
         """Copy the file through the agent, except for `node.log`, which is the engine's log of the containers."""

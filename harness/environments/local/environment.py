@@ -255,6 +255,7 @@ class LocalEnvironment(AgentEnvironment):
                     continue
                 except OSError as error:
                     self.say(f"{node}: no {source.name}: {error.strerror}")
+            await self._fetch_times(node, directory)
 
 
 async def _change_mounts(node: Node, work: Callable[[], T]) -> T:

@@ -27,7 +27,7 @@ from splitbrain.harness.agent.measurements import KINDS, NO_ROLE, Listener, Proc
 from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
-from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE
+from splitbrain.harness.agent.processes.supervisor import KEPT_PATTERNS_FILE, OTHER_LOGS_FILE
 from splitbrain.harness.environments import clock_modes
 from splitbrain.harness.environments.base import (
     Capability,
@@ -44,6 +44,8 @@ from splitbrain.harness.environments.base import (
     Programs,
     Shutdown,
 )
+from splitbrain.harness.environments.crashes import CrashRecorder, NodeState
+from splitbrain.harness.environments.log_times import LogTimes, list_other_logs, parse_times
 from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.layers import NodeLayers
 from splitbrain.harness.environments.real.network import AddressBook, connect
@@ -64,6 +66,7 @@ from splitbrain.harness.nodes.location import (
 )
 from splitbrain.harness.nodes.runtime import Connection
 from splitbrain.harness.seeds import create_random
+from splitbrain.harness.store import LOG_TIMES, save
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
     Commands,
@@ -166,6 +169,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             system.logs,
             self._private_directory,
         )
+        self.crashes = CrashRecorder(self.now_ns, self._inspect_node, self._save_crash, self._fetch_crash)
+        self.crashes.no_data = self.why_no_data(system.service)
         self._fault_methods = FaultMethods(self, system)
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
@@ -314,6 +319,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         await self._write_files(node)
         if patterns := self._system.fatal_log_patterns:
             await self._write_node_file(node, KEPT_PATTERNS_FILE, json.dumps(list(patterns)))
+        if others := list_other_logs(self._system.logs):
+            await self._write_node_file(node, OTHER_LOGS_FILE, json.dumps(others))
         await self.set_clock(node, ClockSetting())
         await self.set_disk(node, DiskSetting())
         await self._run_setup_commands(node)
@@ -375,6 +382,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return commands
 
     async def _start_processes(self, node: Node, commands: Commands) -> None:
+        await self.crashes.record(node)
         for role, command in commands.items():
             await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
 
@@ -735,6 +743,33 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                     await self._fetch_file(node, name, directory / node / PurePosixPath(name).name)
                 except (EnvironmentFailure, OSError) as error:
                     self.say(f"{node}: no {name}: {error}")
+            await self._fetch_times(node, directory)
+
+    async def _fetch_times(self, node: Node, directory: Path) -> None:
+        with suppress(EnvironmentFailure):  # without them, reports fall back on the samples of the node's status
+            save(directory / node / LOG_TIMES, await self._read_times(node))
+
+    async def _read_times(self, node: Node) -> LogTimes:
+        asked_ns = self.now_ns()
+        clock_ns, text = msgspec.convert(await self._call_agent(node, "read_times"), tuple[int, str])
+        origin_ns = self._align_clock(clock_ns, asked_ns, self.origin.monotonic_ns)
+        return parse_times(text, list_other_logs(self._system.logs), origin_ns)
+
+    def _align_clock(self, clock_ns: int, asked_ns: int, own_origin_ns: int) -> int:
+        """Return what a clock that was just read showed at the time 0. That is exact if it may be our own."""
+        return own_origin_ns if asked_ns <= clock_ns - own_origin_ns <= self.now_ns() else clock_ns - asked_ns
+
+    async def _inspect_node(self, node: Node) -> NodeState:
+        is_running = (await self.sample_process(node)).is_running
+        return NodeState(
+            is_running, 0 if is_running else len(await self.unexpected_exits(node)), node in self._upgraded
+        )
+
+    async def _save_crash(self, node: Node, number: int, with_data: bool) -> object:
+        return await self._call_agent(node, "save_crash", number=number, with_data=with_data)
+
+    async def _fetch_crash(self, node: Node, number: int, target: Path) -> None:
+        await self._fetch_file(node, str(await self._call_agent(node, "compress_crash", number=number)), target)
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
         """Copy the file. It is created only once data has arrived, since an empty log would look like a real one."""

@@ -6,6 +6,7 @@ earlier release and lack the counterexample.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -16,7 +17,7 @@ from typing import Any, NamedTuple
 from splitbrain.checkers import formats
 from splitbrain.checkers.formats.files import resolve_history_path
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.operation import STATUSES, HistoryError
+from splitbrain.checkers.history.operation import STATUSES, HistoryError, Operation
 from splitbrain.checkers.inference.check import ModelResult
 from splitbrain.checkers.models import claims_linearizability, name_promise
 from splitbrain.checkers.models.replies.normalize import normalize_history
@@ -24,12 +25,14 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.logs import find_cited_line
+from splitbrain.harness.clients.base import ANSWERS
 from splitbrain.harness.escape import shell, short
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.options import describe_system
-from splitbrain.harness.replay.command import replay_command
-from splitbrain.harness.replay.timeline import read_fault_rows, timeline, violation_s
+from splitbrain.harness.replay.command import bug_report_command, replay_command
+from splitbrain.harness.replay.excerpt import select_excerpt
+from splitbrain.harness.replay.timeline import find_fatal_line_s, read_fault_rows, violation_s
 from splitbrain.harness.report.coverage import build_excuse_table, build_point_table, describe_coverage, format_notes
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.html import Table
@@ -48,6 +51,7 @@ from splitbrain.harness.report.page.charts import (
     sample_indexes,
 )
 from splitbrain.harness.report.page.document import PageText, render_run_page
+from splitbrain.harness.report.page.events import render_crashes, render_timeline
 from splitbrain.harness.report.page.failure import (
     describe_liveness_failure,
     describe_other_checks,
@@ -57,10 +61,9 @@ from splitbrain.harness.report.page.failure import (
     render_counterexample,
     render_failed_check,
     render_liveness_failure,
-    render_timeline,
     render_tolerated_exits,
 )
-from splitbrain.harness.report.page.logs import find_line_period, read_cited_excerpt, read_log_excerpts
+from splitbrain.harness.report.page.logs import read_cited_excerpt, read_log_ends
 from splitbrain.harness.report.page.recheck import (
     CHECK_LIMIT_S,
     Example,
@@ -70,10 +73,11 @@ from splitbrain.harness.report.page.recheck import (
     list_failed_checks,
 )
 from splitbrain.harness.report.page.timelines import build_node_timeline, read_node_timeline
-from splitbrain.harness.report.text import label_check, meaning
+from splitbrain.harness.report.text import describe_subject, label_check, meaning
 from splitbrain.harness.run.monitors import StatusSample, read_samples
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
+from splitbrain.harness.stored_runs.crashes import read_crashes
 from splitbrain.harness.stored_runs.files import load_row
 from splitbrain.harness.stored_runs.run import (
     SavedResults,
@@ -83,7 +87,6 @@ from splitbrain.harness.stored_runs.run import (
     read_results,
     read_test,
 )
-from splitbrain.harness.systems.program import describe_programs
 from splitbrain.harness.untrusted import BadRecord, node_files
 
 _MAX_FAILED_OPERATIONS = 5
@@ -152,9 +155,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     nodes = _read_node_timelines(directory, origin, samples, faults)
     data = _build_page_data(history, spans, scale, faults, example, test, nodes)
     fatal_line = find_cited_line(directory, results) if results else None
-    periods = {"linearizable": data.window, "log-patterns": fatal_line and find_line_period(fatal_line, samples)}
-    violation = _find_violation_period(results, periods)
-    logs = read_log_excerpts(directory, origin, samples, violation or data.window)
+    violation, logs = _find_violation_period(directory, results, data.window), read_log_ends(directory)
     is_about_order = claims_linearizability(test.workload, test.consistency)
     promise = name_promise(test.workload or "", test.consistency, isolation)
     content = PageText(
@@ -166,14 +167,14 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
         notes=[
             _describe_test(results.operations if results and is_pruned else spans.counts(), test),
-            *(f"Program: {short(program)}" for program in describe_programs(results.programs if results else {})),
+            *(f"{label.capitalize()}: {text}" for label, text in (describe_subject(results, test) if results else ())),
             *([*_describe_coverage(results), *_describe_simulation(results)] if results else []),
             *([_PRUNED_NOTE] if is_pruned else []),
             *_collect_notes(history, data),
         ],
         commands=_suggest_commands(directory, results, test),
         evidence=_render_evidence(results, example, history, data, violation, promise),
-        timeline=render_timeline(timeline(directory, signature)),
+        timeline=_render_events(directory, results, signature, violation),
         tables=_build_tables(results, faults, promise),
         logs=[read_cited_excerpt(fatal_line), *logs] if fatal_line else logs,
         original=shrunk_run.render_original(directory, shrunk) if shrunk else "",
@@ -288,13 +289,23 @@ def _build_fault_period(row: FaultRow) -> FaultPeriod:
     return FaultPeriod(1000 * row.begin, end_ms, asked, row.resolved, evidence)
 
 
-def _find_violation_period(results: SavedResults | None, known: Mapping[str, Period | None]) -> Period | None:
-    """Return when the first failed check failed, if it has a time. `known` has the periods of some checks by name."""
-    if results is None:
-        return known["linearizable"]
-    name = next(iter(list_failed_checks(results)), "")
-    time_s = violation_s(results, name)
-    return known.get(name) or (None if time_s is None else Period(1000 * time_s, 1000 * time_s))
+def _find_violation_period(run: Path, results: SavedResults | None, counterexample: Period | None) -> Period | None:
+    """Return when the first failed check failed, if it has a time."""
+    name = next(iter(list_failed_checks(results)), "") if results else ""
+    if results is None or (name == "linearizable" and counterexample):
+        return counterexample
+    time_s = find_fatal_line_s(run, results, name) or violation_s(results, name)
+    return None if time_s is None else Period(1000 * time_s, 1000 * time_s)
+
+
+def _render_events(
+    run: Path, results: SavedResults | None, signature: Signature | None, violation: Period | None
+) -> str:
+    """Render the timeline and the crashes, unless the run is valid."""
+    if results is not None and results.verdict is Verdict.VALID:
+        return ""
+    excerpt = select_excerpt(run, signature, violation.end_ms / 1000 if violation and violation.end_ms else math.inf)
+    return render_timeline(excerpt, run) + (render_crashes(read_crashes(run), results) if results else "")
 
 
 def _read_samples_by_node(directory: Path) -> dict[str, list[StatusSample]]:
@@ -374,6 +385,8 @@ def _suggest_commands(directory: Path, results: SavedResults | None, test: Saved
         commands.insert(0, ("run again", results.command))
     if (directory / "artefact.json").exists():
         commands.insert(0, ("replay", replay_command(str(directory), test)))
+    if results and results.verdict is Verdict.INVALID and (directory / "artefact.json").exists():
+        commands.append(("bug report", bug_report_command(str(directory), test)))
     return commands
 
 
@@ -412,7 +425,7 @@ def _render_check(
 ) -> str:
     """Render the section of a check that is not valid, and that has no counterexample."""
     if name == "recovery":
-        failed = [op for op in history.operations[-1000:] if op.status != "ok"][-_MAX_FAILED_OPERATIONS:]
+        failed = [op for op in history.operations[-1000:] if not _is_answered(op)][-_MAX_FAILED_OPERATIONS:]
         scale = TimeScale.from_history(history)
         context = describe_liveness_failure(history.operations, scale, data.faults, data.nodes)
         return render_liveness_failure(context, failed)
@@ -420,6 +433,10 @@ def _render_check(
     context = describe_period(violation, data.faults, data.nodes) if violation else []
     label = label_check(name, promise)
     return render_failed_check(label, check.reason, check.detail, context, is_unknown=check.verdict is Verdict.UNKNOWN)
+
+
+def _is_answered(op: Operation) -> bool:
+    return op.status == "ok" or op.error in ANSWERS
 
 
 def _build_tables(results: SavedResults | None, faults: Sequence[FaultPeriod], promise: str) -> list[Table]:

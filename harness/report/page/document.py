@@ -1,6 +1,6 @@
 """Render the page of a run: its text, the diagram of the counterexample, and the data and scripts for its charts.
 
-The content of a run is untrusted. Strings are escaped by `escape_html` and data by `_encode_json`, and the scripts only
+The content of a run is untrusted. Strings are escaped by `escape_html` and data by `encode_json`, and the scripts only
 create text nodes.
 
 Charts are drawn on a canvas, with no third-party scripts. For a long history, a page made with a plotting library such
@@ -51,7 +51,7 @@ CHARTS = (
         lambda data: bool(data.nodes),
     ),
 )
-_SCRIPTS = ("copy", "data", "axis", "pixels", "chart", "search", *(chart.name for chart in CHARTS), "main")
+_SCRIPTS = ("copy", "data", "axis", "pixels", "chart", "search", "events", *(chart.name for chart in CHARTS), "main")
 
 
 class LogLine(NamedTuple):
@@ -107,13 +107,13 @@ def render_run_page(content: PageText, data: PageData) -> str:
             counterexample_legend=legend if data.window else "",
             charts="".join(map(_render_chart, charts)),
             tables="".join([*map(render_table_section, content.tables), *map(_render_log, content.logs)]),
-            data=_encode_json(data),
+            data=encode_json(data),
         ),
         scripts=_SCRIPTS,
     )
 
 
-def _encode_json(data: PageData) -> str:
+def encode_json(data: object) -> str:
     """Encode the data as JSON that cannot close the enclosing script element."""
     return msgspec.json.encode(data).decode().replace("&", "\\u0026").replace("<", "\\u003c").replace(">", "\\u003e")
 

@@ -13,9 +13,9 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.svg.cycle import render_cycle_svg
 from splitbrain.checkers.svg.timeline import STYLE, WIDTH, FaultSpan, draw_counterexample
 from splitbrain.checkers.violation import Counterexample, Precedence
+from splitbrain.harness.clients.base import ANSWERS
 from splitbrain.harness.escape import short
-from splitbrain.harness.replay.timeline import TimelineEntry
-from splitbrain.harness.report.html import escape_html, render_table
+from splitbrain.harness.report.html import escape_html
 from splitbrain.harness.report.page.charts import FaultPeriod, NodeTimeline, Period, TimeScale
 from splitbrain.harness.stored_runs.run import SavedResults
 
@@ -60,13 +60,14 @@ def describe_liveness_failure(
 ) -> list[ContextItem]:
     """Describe the last successful operation, the last commit and the last faults of a cluster that did not recover."""
     last_ok_index = next((index for index in reversed(range(len(operations))) if operations[index].status == "ok"), -1)
-    last_ok, later = operations[last_ok_index] if last_ok_index >= 0 else None, len(operations) - last_ok_index - 1
+    last_ok = operations[last_ok_index] if last_ok_index >= 0 else None
+    later = sum(op.error not in ANSWERS for op in operations[last_ok_index + 1 :])  # a mismatch is no failure
     items = []
     if last_ok is None:
-        items.append(ContextItem("Last success", f"none: all {later:,} operations failed"))
+        items.append(ContextItem("Last success", f"none: {later:,} operations failed"))
     elif later:
         when = _format_seconds(scale.return_ms(last_ok) or 0.0)
-        items.append(ContextItem("Last success", f"{escape_html(last_ok)}, at {when}; all {later:,} after it failed"))
+        items.append(ContextItem("Last success", f"{escape_html(last_ok)}, at {when}; {later:,} after it failed"))
     commits = [node.commit[-1] for node in nodes if node.commit]
     if commits:
         when_ms, entry = min(commits, key=lambda point: (-point[1], point[0]))
@@ -186,19 +187,6 @@ def render_tolerated_exits(reason: str, detail: str) -> str:
 def _render_reason(reason: str, detail: str) -> str:
     lines = f'<pre tabindex="0">{_escape_lines(detail)}</pre>' if detail else ""
     return f"<p>{escape_html(reason)}</p>{lines}"
-
-
-def render_timeline(entries: Sequence[TimelineEntry]) -> str:
-    """Return the section with the timeline of a failing run, the evidence in bold; nothing without one."""
-    rows = [
-        [
-            f"{entry.time_s:.3f} s",
-            entry.kind,
-            f"<strong>{escape_html(entry.text)}</strong>" if entry.is_evidence else escape_html(entry.text),
-        ]
-        for entry in entries
-    ]
-    return _render_section("Timeline", render_table(("time", "kind", "what happened"), rows)) if rows else ""
 
 
 def _render_section(title: str, *parts: str) -> str:

@@ -15,7 +15,6 @@ from splitbrain.harness.agent.processes.supervisor import (
     shorten_log,
 )
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
-from splitbrain.harness.run.monitors import find_log_offset
 
 CHATTER = b"x" * 1023 + b"\n"
 FLOOD = CHATTER * (MAX_LOG_BYTES // len(CHATTER) + 1)
@@ -52,9 +51,6 @@ def test_positions_count_the_bytes_that_were_removed(log):
         ["late"],
         ["last"],
     ]
-    assert fetched[: find_log_offset(fetched, early)] == b"early\n"
-    assert find_log_offset(fetched, removed) is None
-    assert fetched[find_log_offset(fetched, late) :] == b"last\n"
 
 
 @pytest.mark.parametrize("before", [HEAD_BYTES - 3, HEAD_BYTES, 2 * HEAD_BYTES])

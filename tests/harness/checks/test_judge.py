@@ -19,7 +19,7 @@ from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.definition import node_names
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec
-from splitbrain.harness.report.text import render, verdict_line
+from splitbrain.harness.report.text import render, render_error_lines, verdict_line
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.test import Test
 
@@ -268,7 +268,7 @@ def test_client_operations_are_counted_by_how_they_ended():
 def test_the_report_ends_with_the_verdict_in_one_sentence(reading):
     results = judge(a_test(*FAULTS), SERVED, events(*WRITE, *reading), None)
     text = render(a_test(), results, Path("store/run"))
-    assert text.splitlines()[-2] == "tested         the built-in Raft, workload cas-register, 3 sim nodes"
+    assert text.splitlines()[0] == "tested         the built-in Raft, workload cas-register, 3 sim nodes"
     assert text.splitlines()[-1] == verdict_line(results)
     assert text.splitlines()[-1].startswith(f"{results.verdict}: ")
     assert results.command in text
@@ -276,7 +276,7 @@ def test_the_report_ends_with_the_verdict_in_one_sentence(reading):
     assert ("shortest failing window" in text) == (reading is STALE)
 
 
-def test_the_report_lists_the_most_frequent_errors_of_clients(tmp_path):
+def test_a_stored_run_lists_the_most_frequent_errors_of_clients(tmp_path):
     errors = {"TypeError: \x1b[1m": 4, "refused": 9, "mismatch": 8, "timed out": 3, "OSError": 2, "rare": 1}
     made = [
         {"process": 0, "type": type_, "f": "read", **({} if type_ == "invoke" else {"error": error})}
@@ -287,8 +287,7 @@ def test_the_report_lists_the_most_frequent_errors_of_clients(tmp_path):
     made += [{"process": NEMESIS, "type": "info", "f": "start-kill", "error": "no iptables"}] * 9
     lines = [json.dumps(event, separators=(",", ":")) for event in made]
     (tmp_path / "history.jsonl").write_text("\n".join([*lines, lines[1][:-4]]))
-    shown = render(a_test(), judge(a_test(), SERVED, events(*WRITE), None), tmp_path)
-    assert [line.split(maxsplit=1)[1] for line in shown.splitlines() if line.startswith("errors ")] == [
+    assert [line.split(maxsplit=1)[1] for line in render_error_lines(tmp_path / "history.jsonl")] == [
         "4 x read: TypeError: \\x1b[1m (14.8% of operations)",
         "3 x read: timed out (11.1% of operations)",
         "2 x read: OSError (7.4% of operations)",

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from splitbrain.harness.report.text import SCREEN_LINES, _omit_middle
+from splitbrain.harness.report.text import SCREEN_LINES, omit_middle
 from splitbrain.raft_impl.node import Node
 
 SIM = ("run", "--env", "sim", "--rate", 100)
@@ -20,7 +20,7 @@ def run_and_check_screen(splitbrain, tmp_path, *options):
     assert code == 1
     assert len(out.splitlines()) <= SCREEN_LINES
     assert '{"node":' not in out
-    assert "report.html\n               open this file in a browser" in out
+    assert "report.html\n" in out
     assert out.splitlines()[-1].startswith("invalid: ")
     checks = json.loads((run / "results.json").read_text())["checks"]
     page, report = html.unescape((run / "report.html").read_text()), (run / "report.txt").read_text()
@@ -78,5 +78,5 @@ def test_a_check_of_isolation_is_called_by_its_level(splitbrain, tmp_path):
 
 def test_a_long_counterexample_keeps_its_title_and_its_end():
     lines = [str(number) for number in range(30)]
-    assert _omit_middle(lines, 30) == lines
-    assert _omit_middle(lines, 5) == ["0", "1", "    ... 26 more lines; see the report page", "28", "29"]
+    assert omit_middle(lines, 30) == lines
+    assert omit_middle(lines, 5) == ["0", "1", "    ... 26 more lines; see the report page", "28", "29"]

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 from msgspec.structs import replace
 
+from splitbrain.harness.agent.crash_data import CrashData
 from splitbrain.harness.agent.data_files import list_data_paths
 from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
 from splitbrain.harness.agent.stray_data import StrayData
@@ -29,6 +30,7 @@ from splitbrain.harness.environments.base import (
     Shutdown,
 )
 from splitbrain.harness.environments.clock_modes import NO_CLOCK_READ
+from splitbrain.harness.environments.crashes import CrashRecorder, NodeState
 from splitbrain.harness.environments.real.runtime import boot_id
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.programs import support
@@ -94,6 +96,7 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         self._resources = ExitStack()
         self._log_patterns: Collection[str] = ()
         self._notify_log: Callable[[Node, str, str], None] = lambda node, pattern, line: None
+        self.crashes = CrashRecorder(self.now_ns, self._inspect_node, self._save_crash, self._fetch_crash)
         self._searches: dict[Node, StrayData] = {}
         self.stray_data: StrayDataSearch = StrayDataSearch(self._search, self._opened_files.list_written, system.logs)
         if not defines_upgrade_command(system):
@@ -250,8 +253,23 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
 
     async def _start(self, node: ProgramNode) -> Commands:
         commands, variables = await self._describe(AdapterSide.read_commands, node.location, node.is_upgraded)
+        await self.crashes.record(node.location.name)
         node.start(commands, variables)
         return commands
+
+    async def _inspect_node(self, name: Node) -> NodeState:
+        node = self._nodes[name]
+        return NodeState(bool(node.programs), len(node.exits), node.is_upgraded)
+
+    async def _save_crash(self, node: Node, number: int, with_data: bool) -> object:
+        """No file operations are listed: the mirror of the disk only infers writes, and not their order."""
+        if with_data:
+            CrashData(self._nodes[node].host.directory).save(number)
+        return {}
+
+    async def _fetch_crash(self, node: Node, number: int, target: Path) -> None:
+        directory = self._nodes[node].host.directory
+        shutil.copyfile(directory / CrashData(directory).compress(number), target)
 
     async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
         was_running, deadline_ns = bool(self._nodes[node].programs), self.now_ns() + int(timeout_s * 1e9)

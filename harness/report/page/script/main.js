@@ -40,8 +40,8 @@ on("rows", "change", (event) => {
 });
 if (page.window) KEYS.c = zoomToFailure;
 
-// Each log opens a few lines above the violation.
-for (const mark of document.querySelectorAll("pre mark:first-of-type")) {
+// Each log opens a few lines above its fatal line.
+for (const mark of document.querySelectorAll("pre:not(.operations) mark:first-of-type")) {
   mark.parentElement.scrollTop = mark.offsetTop - mark.parentElement.offsetTop - 100;
 }
 

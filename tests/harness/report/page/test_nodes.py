@@ -1,8 +1,9 @@
-"""The page of a system without Raft traces: leaders and outages from its status, and its logs around the violation."""
+"""The page of a system without Raft traces: leaders and outages from its status, and its logs in the timeline."""
 
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,6 +16,7 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
 from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.replay.excerpt import merge_timeline
 from splitbrain.harness.report.page.charts import Leadership, Outage, Period
 from splitbrain.harness.report.page.content import build_report
 from support.browser_page import Opened
@@ -65,21 +67,21 @@ def test_leaders_and_outages_come_from_the_status(run: Path) -> None:
     assert "<dt>Leaders</dt><dd>n1 in term 3</dd><dt>Outages</dt><dd>n2 paused</dd>" in report.content.evidence
 
 
-def test_each_log_is_shown_around_the_violation_and_at_its_end(run: Path) -> None:
-    logs = read_logs(run)
-    heading, *marked = [text for text, is_marked in logs["Log of n1 around the violation"] if is_marked]
-    assert "from 50.000 s to 52.000 s" in heading
-    assert [text[-8:] for text in marked] == ["line 050", "line 051", "line 052"]
-    assert [logs["Log of n1 around the violation"][index][0][-8:] for index in (0, -1)] == ["line 030", "line 072"]
-    assert logs["Log of n1 at the end"][-1] == ("line 099", False)
-    assert "no lines from about that time" in logs["Log of n2 around the violation"][-1][0]
+def read_output(run: Path, node: str) -> list[tuple[float, str]]:
+    return [(entry.time_s, entry.text) for entry in merge_timeline(run) if (entry.kind, entry.node) == ("output", node)]
+
+
+def test_the_logs_are_shown_up_to_the_violation_and_at_their_ends(run: Path) -> None:
+    timeline = build_report(run).content.timeline
+    assert ("line 052" in timeline, "line 053" in timeline) == (True, False)
+    assert read_logs(run)["Log of n1 at the end"][-1] == ("line 099", False)
     assert MARKUP not in build_report(run).render_html()
 
 
 def test_a_line_that_no_sample_counted_has_no_time(run: Path) -> None:
     (run / "n2" / "node.log").write_text("last words\n")
     write_lines(run / "status.jsonl", [{"time": 0, "node": "n2", "state": "up"}])
-    assert read_logs(run)["Log of n2 around the violation"][-1][0].split() == ["later", "last", "words"]
+    assert read_output(run, "n2") == [(math.inf, "n2: last words")]
 
 
 def test_a_long_line_is_cut_and_does_not_shift_the_others(run: Path) -> None:
@@ -87,9 +89,18 @@ def test_a_long_line_is_cut_and_does_not_shift_the_others(run: Path) -> None:
     counts = {0: 5000, 51: 5007, 70: 5013}
     samples = [{"time": s * SECOND, "node": "n2", "state": "up", "log_bytes": count} for s, count in counts.items()]
     write_lines(run / "status.jsonl", samples)
-    long, _, during, after = read_logs(run)["Log of n2 around the violation"]
-    assert long[0].endswith(f" {'x' * 1000}...")
-    assert (during, after) == (("  by 51.0 s  during", True), ("  by 70.0 s  after", False))
+    assert read_output(run, "n2") == [(0, f"n2: {'x' * 1000}..."), (51, "n2: during"), (70, "n2: after")]
+
+
+def test_a_mismatch_is_not_listed_as_an_operation_that_failed(run: Path) -> None:
+    ends = [{"type": "fail", "error": "mismatch"}, {"type": "info", "error": "timed out"}]
+    calls = [{"process": process, "f": "cas", "value": [process, 9], "time": process} for process in (0, 1)]
+    write_lines(
+        run / "history.jsonl",
+        [call | end for call, last in zip(calls, ends, strict=True) for end in ({"type": "invoke"}, last)],
+    )
+    write_results(run, {"recovery": Check(Verdict.INVALID, "n2 is not ready")})
+    assert re.findall(r"<li>(\d): cas", build_report(run).content.evidence) == ["1"]
 
 
 @pytest.mark.parametrize("content", [None, "not JSON\n", '{"time": -1, "node": "../n1", "state": "up"}\n'])
@@ -107,13 +118,13 @@ def write_results(run: Path, checks: dict[str, Check], faults: Sequence[FaultRow
     (run / "results.json").write_bytes(msgspec.json.encode(results))
 
 
-def test_a_fatal_line_is_marked_and_places_the_logs_of_the_other_nodes(run: Path) -> None:
+def test_a_fatal_line_is_marked_and_ends_the_timeline(run: Path) -> None:
     write_results(
         run, {"log-patterns": check_log_patterns(["e 07[05]"], measure_logs(run, ["n1", "n2"], ["node.log"]))}
     )
     logs = read_logs(run)
     assert [line for line in logs["n1/node.log around the fatal line"] if line[1]] == [("     71  line 070", True)]
-    assert "from 69.000 s to 70.000 s" in logs["Log of n2 around the violation"][-1][0]
+    assert re.findall(r"line (\d+)", build_report(run).content.timeline)[-1] == "070"
 
 
 def test_a_crash_that_decides_the_verdict_comes_before_the_counterexample(run: Path) -> None:
@@ -122,7 +133,7 @@ def test_a_crash_that_decides_the_verdict_comes_before_the_counterexample(run: P
     content = build_report(run).content
     assert re.findall("<h2>(.*?)[:<]", content.evidence) == ["Check exits failed", "Counterexample"]
     assert re.search("n2 down.*panic: oh no.*n2 paused", content.evidence, re.DOTALL)
-    assert "the violation, at 15.000 s" in next(line.text for line in content.logs[0].lines if line.is_marked)
+    assert re.findall(r"line (\d+)", content.timeline)[-1] == "015"
 
 
 def test_exits_that_do_not_fail_the_run_are_shown(run: Path) -> None:
@@ -150,4 +161,17 @@ def test_hovering_over_an_outage_names_it(run: Path, browser: Browser) -> None:
     x = opened.page.evaluate("axis.x(15000, ruler.clientWidth)")
     opened.page.hover("#cluster", position={"x": x, "y": 44})
     assert opened.page.inner_text("#tooltip").split() == ["node", "n2", "state", "down"]
+    opened.close()
+
+
+@pytest.mark.slow
+def test_the_timeline_filters_by_node_and_by_text(run: Path, browser: Browser) -> None:
+    (run / "report.html").write_text(build_report(run).render_html())
+    opened = Opened(browser, run / "report.html")
+    shown = opened.page.locator("#events .output:visible span:last-child")
+    opened.page.select_option("#event-node", "n2")
+    assert shown.all_inner_texts() == [f"n2: {MARKUP}"]
+    opened.page.select_option("#event-node", "")
+    opened.page.fill("#event-text", "LINE 007")
+    assert shown.all_inner_texts() == ["n1: line 007"]
     opened.close()

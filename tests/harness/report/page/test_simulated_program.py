@@ -16,6 +16,7 @@ from splitbrain.harness.environments.sim.programs.output import PrintedLine, rea
 from splitbrain.harness.replay.timeline import shorten, timeline
 from splitbrain.harness.report.diagram.build import build_diagram
 from splitbrain.harness.report.page.content import build_report
+from splitbrain.harness.stored_runs.crashes import read_crashes
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -68,9 +69,8 @@ def test_the_timeline_has_the_lines_near_the_evidence_and_all_faults(run):
 
 def test_the_page_has_timed_logs_and_says_what_the_run_depends_on(run):
     report = build_report(run)
-    logs = {log.title: log.lines for log in report.content.logs}
     time_s = next(line.time for line in read_printed_lines(run / "n1" / "output.jsonl") if "stored" in line.text) / 1e9
-    assert (f"{time_s:9.3f} s  <b>stored</b> 7", True) in logs["Log of n1 around the violation"]
+    assert f"{time_s:.3f} s</span> <span>output</span> <span>n1: &lt;b&gt;stored" in report.content.timeline
     page = report.render_html()
     assert "Simulated with python 3." in page
     assert "Repeatable: a second run" in page
@@ -141,3 +141,8 @@ def test_raft_traces_of_a_program_are_on_the_clock_of_the_history(run):
     assert [(entry.time_s, entry.text) for entry in timeline(run) if entry.kind == "node"] == [
         (0.25, "n1 leads term 2")
     ]
+
+
+def test_the_data_of_a_simulated_crash_is_kept(run):
+    [crash] = read_crashes(run)
+    assert (crash.node, crash.no_data, crash.operations) == ("n2", None, None)

@@ -1,0 +1,67 @@
+"""Render the page's sections on what led to a failure: the merged timeline, and the disk at each crash."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from pathlib import Path
+
+from splitbrain.harness.environments.crashes import Crash
+from splitbrain.harness.escape import shell
+from splitbrain.harness.replay.excerpt import Excerpt
+from splitbrain.harness.replay.timeline import TimelineEntry
+from splitbrain.harness.report.crashes import describe_crash, describe_limits, format_operations
+from splitbrain.harness.report.html import escape_html
+from splitbrain.harness.report.page.document import encode_json
+from splitbrain.harness.stored_runs.crashes import locate_archive
+from splitbrain.harness.stored_runs.run import SavedResults
+
+_TOOLS = (
+    '<div class="tools"><label>Node <select id="event-node"><option value="">all</option>{}</select></label>'
+    '<label>Text <input id="event-text" type="search" autocomplete="off"></label>'
+    '<label><input id="event-all" type="checkbox"> all log lines</label>'
+)
+
+
+def render_timeline(excerpt: Excerpt, run: Path) -> str:
+    """Return the section with the timeline. Only its highlights are visible, until a filter of `events.js` is set."""
+    if not excerpt.entries:
+        return ""
+    nodes = sorted({entry.node for entry in excerpt.entries} - {""})
+    rows = list(map(_build_row, excerpt.entries))
+    highlights = "".join(_render_row(*rows[index]) for index in sorted(excerpt.highlights))
+    note = f"{excerpt.describe_omissions()} To print everything: splitbrain show {shell(str(run))} --timeline"
+    return (
+        '<section class="evidence"><h2>Timeline</h2>'
+        + _TOOLS.format("".join(f"<option>{escape_html(node)}</option>" for node in nodes))
+        + f'<output id="event-count">{len(excerpt.highlights)} of {len(rows)} rows</output></div>'
+        + f'<div id="events" tabindex="0">{highlights}</div><p class="note">{escape_html(note)}</p>'
+        + f'<script type="application/json" id="event-rows">{encode_json(rows)}</script></section>'
+    )
+
+
+def _build_row(entry: TimelineEntry) -> tuple[str, ...]:
+    """Return the entry's classes, its node, and its three cells."""
+    time = f"{entry.time_s:.3f} s" if math.isfinite(entry.time_s) else ""
+    return entry.kind + " marked" * entry.is_evidence, entry.node, time, entry.kind, entry.text
+
+
+def _render_row(classes: str, _node: str, *cells: str) -> str:
+    return f'<div class="{classes}">{" ".join(f"<span>{escape_html(cell)}</span>" for cell in cells)}</div>'
+
+
+def render_crashes(crashes: Sequence[Crash], results: SavedResults) -> str:
+    """Return the section with the file operations before each crash, the latest first and open."""
+    parts: list[str] = []
+    for crash in reversed(crashes):
+        notes = [] if crash.no_data else [f"Its data before recovery is in {locate_archive(Path(), crash)}."]
+        lines = "\n".join(
+            f"<mark>{escape_html(line)}</mark>" if is_marked else escape_html(line)
+            for line, is_marked in format_operations(crash)
+        )
+        parts += [
+            f"<details{'' if parts else ' open'}><summary>{escape_html(describe_crash(crash, results))}</summary>",
+            f'<p class="note">{escape_html(" ".join([*notes, *describe_limits(crash)]))}</p>',
+            f'<pre class="operations" tabindex="0">{lines}</pre></details>' if lines else "</details>",
+        ]
+    return f'<section class="evidence"><h2>The disk at the crashes</h2>{"".join(parts)}</section>' if parts else ""
