@@ -53,7 +53,7 @@ _COMMANDS_BY_TASK = {
         "report": ("report:report_command", "Write an HTML report or an image of a run."),
         "replay": ("replay:replay_command", "Re-run a recorded test and report whether the failure reproduces."),
         "shrink": ("shrink:shrink_command", "Reduce a failing run to a few faults and operations."),
-        "export": ("export:export_command", "Export a run as a pytest regression test."),
+        "export": ("export:export_command", "Export a failed run as a bug report or a pytest regression test."),
     },
     "Manage stored runs": {
         "runs": ("runs:runs_command", "List the stored runs."),

@@ -1,9 +1,11 @@
-"""`splitbrain export`: write a run as a self-contained regression test (`harness.report.regression`)."""
+"""`splitbrain export`: write a run as a regression test (`report.regression`) or a bug report (`report.bug`)."""
 
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Annotated, Any
 
 import msgspec
@@ -12,8 +14,9 @@ from msgspec import UNSET
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.models.properties import is_property_model
+from splitbrain.checkers.result import Verdict
 from splitbrain.harness import escape
-from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, with_parameters
+from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.definition import fix_tuning, with_scenario, with_schedule
@@ -36,7 +39,7 @@ from splitbrain.harness.shrink.original import find_run
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.stored_runs.run import read_isolation_level
+from splitbrain.harness.stored_runs.run import load_results, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.test import Test
 from splitbrain.harness.untrusted import require_file
@@ -52,7 +55,10 @@ def export_command(
     settings: dict[str, Any],
     *,
     path: Annotated[Path, Argument(metavar="RUN", help="The directory of a run, or its artefact.json.")],
-    pytest: Annotated[Path, Flag(metavar="FILE", help="The test file to write; it must not exist.")],
+    pytest: Annotated[Path | None, Flag(metavar="FILE", help="The test file to write; it must not exist.")] = None,
+    bug_report: Annotated[
+        Path | None, Flag(metavar="DIR", help="Write a report for the system's maintainers to this new directory.")
+    ] = None,
     live: Annotated[
         bool, Flag("--live", help="Write a test that starts the system and injects the run's faults again.")
     ] = False,
@@ -64,7 +70,7 @@ def export_command(
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
 ) -> None:
-    """Export a run as a pytest regression test.
+    """Export a failed run as a bug report, or as a pytest regression test.
 
     For a simulated run, the test repeats the run from its seed.
 
@@ -72,6 +78,16 @@ def export_command(
     counterexample. With --live, the test starts the system and injects the faults again, so it fails until the bug is
     fixed.
     """
+    if (pytest is None) == (bug_report is None):
+        raise UsageError("give either --bug-report DIR or --pytest FILE")
+    if bug_report is not None:
+        if live or hosts is not None or select_given(settings):
+            raise UsageError(
+                "--bug-report starts no nodes: leave out all options but --system, --compose and --workload"
+            )
+        _export_bug_report(path, bug_report, choose_system(system, compose), workload)
+        return
+    assert pytest is not None
     artefact, hints, system = read_artefact(path), [], choose_system(system, compose)
     recorded = validate_test(artefact.definition)
     if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
@@ -95,6 +111,35 @@ def export_command(
         text = _render_history_test(artefact, path if path.is_dir() else path.parent, is_trusted)
         hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
     Terminal().lines([*hints, write_test(pytest, text)])
+
+
+def _export_bug_report(path: Path, directory: Path, system: str | None, workload: str | None) -> None:
+    """Write the report to a directory that is new or empty, or else leave that as it was. Raises `UsageError`."""
+    from splitbrain.harness.report.bug.document import README, BugReport
+
+    recorded, run = validate_test(read_artefact(path).definition), path if path.is_dir() else path.parent
+    test, terminal = with_code(recorded, system, workload), Terminal()
+    if test.name != recorded.name:
+        terminal.say(f"warning: the run tested {short(recorded.tested)}, but the commands are those of {test.tested}")
+    if not any(check.verdict is Verdict.INVALID for check in load_results(run).checks.values()):
+        raise UsageError(f"{run}: no check has failed, so there is no bug to report")
+    try:
+        directory.parent.mkdir(parents=True, exist_ok=True)
+        if os.path.lexists(directory) and any(directory.iterdir()):
+            raise UsageError(f"--bug-report {directory}: it is not empty; name a new directory")
+        with TemporaryDirectory(prefix=".bug-report-", dir=directory.parent) as scratch:
+            (draft := Path(scratch, "report").resolve()).mkdir()
+            (report := BugReport(run, test, draft)).write()
+            directory.mkdir(exist_ok=True)
+            for entry in draft.iterdir():
+                shutil.move(entry, directory)
+    except OSError as error:
+        raise UsageError(
+            f"--bug-report {directory}: {error.strerror or error}; name a new, writable directory"
+        ) from error
+    if report.hidden_variables:
+        terminal.say(f"left out: the values of {', '.join(report.hidden_variables)}")
+    terminal.lines([f"wrote {directory / README}; read it and the files beside it before you send them"])
 
 
 def _make_repeatable(artefact: Artefact) -> Artefact:

@@ -66,7 +66,8 @@ def test_a_missing_history_is_named_without_an_error_number(splitbrain):
 
 
 def test_an_export_needs_a_file_to_write(splitbrain):
-    assert splitbrain("export", "run") == (254, "", "splitbrain: Missing option '--pytest'.\n")
+    code, _, err = splitbrain("export", "run")
+    assert (code, "--pytest" in err, "--bug-report" in err) == (254, True, True)
 
 
 def test_without_a_command_it_says_where_commands_are_listed(splitbrain):

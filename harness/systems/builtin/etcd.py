@@ -155,6 +155,10 @@ class Etcd(InstalledSystem):
         with closing(EtcdClient(node, timeout_s=choose_socket_timeout_s(self))) as client:
             return client.post("maintenance/status", _Status).version
 
+    def read_command(self, node: NodeLocation, key: int) -> list[str]:
+        """Return the command with which a bug report reads a key."""
+        return ["etcdctl", f"--endpoints={node.address}:{node.port}", "get", str(key)]
+
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> EtcdClient:
         guards_reads = self.tuning.get("isolation") != "snapshot-isolation"
         return EtcdClient(

@@ -141,6 +141,11 @@ class PostgreSQL(InstalledSystem):
         with closing(Session(node, choose_socket_timeout_s(self))) as session:
             return session.query(statement)[0][0].decode()
 
+    def read_command(self, node: NodeLocation, key: int) -> list[str]:
+        """Return the command with which a bug report reads a key."""
+        query = f"SELECT value, version FROM registers WHERE key = {_sql_literal(key)}"
+        return ["psql", "-h", node.address, "-p", str(node.port), "-U", "postgres", "-c", query]
+
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> PostgresClient:
         reads_from = node if self.tuning["reads"] == "standby" else nodes[0]
         return PostgresClient(

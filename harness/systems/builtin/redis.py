@@ -115,6 +115,10 @@ class Redis(InstalledSystem):
         # Valkey always claims to be Redis 7.2.4, and its own version numbers overlap with those of Redis.
         return f"Valkey {info['valkey_version']}" if "valkey_version" in info else info["redis_version"]
 
+    def read_command(self, node: NodeLocation, key: int) -> list[str]:
+        """Return the command with which a bug report reads a key."""
+        return ["redis-cli", "-e", "-h", node.address, "-p", str(node.port), "GET", str(key)]
+
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> RedisClient:
         return RedisClient(node, reads_here=self.tuning["reads"] == "replica", timeout_s=choose_socket_timeout_s(self))
 

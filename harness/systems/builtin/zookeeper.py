@@ -108,6 +108,10 @@ class ZooKeeper(InstalledSystem, HasCaveats):
     def query_version(self, node: NodeLocation) -> str:
         return str(re.findall(r"version: ([\d.]+)", _send_srvr(node, choose_socket_timeout_s(self)))[0])
 
+    def read_command(self, node: NodeLocation, key: int) -> list[str]:
+        """Return the command with which a bug report reads a key."""
+        return ["/usr/share/zookeeper/bin/zkCli.sh", "-server", f"{node.address}:{node.port}", "get", "-s", _path(key)]
+
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> ZooKeeperClient:
         return ZooKeeperClient(node, syncs=self.tuning["reads"] == "sync", timeout_s=choose_socket_timeout_s(self))
 
