@@ -53,6 +53,7 @@ nav:
       - Test transactions: transactions.md
       - Check Raft traces: raft-traces.md
       - Read reports: reports.md
+      - Find the cause of a failure: causes.md
       - Reproduce a failure: reproduce.md
       - Write a scenario: scenarios.md
       - Test with pytest: pytest.md

@@ -1,6 +1,6 @@
 """What a report page costs: seconds to make it, megabytes, and milliseconds in headless Chromium.
 
-    python benchmarks/report.py --operations 50000
+    python benchmarks/report.py --operations 50000 [--log-lines 1000000]
 
 Simulates a short run with a stale read, and repeats its operations until there are as many as asked for. Prints one
 JSON object: seconds and CPU seconds of `splitbrain report`, the size of the page, and milliseconds of CPU time that the
@@ -36,11 +36,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--operations", type=int, default=50_000)
     parser.add_argument("--times", type=int, default=5, help="how often the page is opened; the best time counts")
+    parser.add_argument("--log-lines", type=int, default=0, help="how many lines a node has printed")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         run, page = Path(folder, "run"), Path(folder, "page.html")
         splitbrain("run", *RUN.split(), "--directory", str(run))
         enlarge(run / "history.jsonl", options.operations)
+        if options.log_lines:
+            add_log(run / "n1", options.log_lines)
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         begin = time.perf_counter()
         splitbrain("report", str(run), "--output", str(page))
@@ -52,6 +55,14 @@ def main() -> None:
 
 def splitbrain(*words: str) -> None:
     subprocess.run([sys.executable, "-m", "splitbrain", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+
+def add_log(node: Path, lines: int) -> None:
+    """Give the node a log that it has printed within the first second, and so before the violation."""
+    line = "INFO request {:09} was served\n"
+    (node / "node.log").write_text("".join(map(line.format, range(lines))))
+    marks = [(ms * 10**6, lines * ms // 1000 * len(line.format(0))) for ms in range(1, 1001)]
+    (node / "log-times.json").write_text(json.dumps({"logs": {"node.log": marks}}))
 
 
 def enlarge(history: Path, operations: int) -> None:
