@@ -24,10 +24,10 @@ _ROLE_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 """Roles appear in `--nemesis`, and in the names of directories and containers."""
 
 
-def ask_adapter(system: System, method: str, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Any:  # noqa: ANN401
-    """Call the method `command`, `files` or `variables` for a node. Converts its exceptions to `UsageError`."""
+def ask_adapter(system: System, method: str, node: NodeLocation, argument: object) -> Any:  # noqa: ANN401
+    """Call a method such as `command` for a node, usually with all nodes. Converts its exceptions to `UsageError`."""
     try:
-        return getattr(system, method)(node, nodes)
+        return getattr(system, method)(node, argument)
     except UsageError:
         raise
     except Exception as error:

@@ -217,11 +217,9 @@ class BugReport:
 
     def _choose_read(self) -> Read | None:
         """Return a call that shows the state of the counterexample's key, if the workload has one."""
-        if (
-            (example := self._example) is None
-            or not example.window
-            or (op := example.blocked or example.window[-1]).key is None
-        ):
+        if (example := self._example) is None or not example.window:
+            return None
+        if (op := example.blocked or example.window[-1]).key is None:
             return None
         workload = WORKLOADS.find(self._test.workload)
         name = next((name for name in workload.reads if name in workload.operation_names()), op.f)

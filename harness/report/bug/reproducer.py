@@ -14,7 +14,7 @@ from string import Template
 from typing import NamedTuple
 
 from splitbrain.harness.environments.crashes import Crash
-from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.location import NodeLocation, to_argv
 from splitbrain.harness.stored_runs.crashes import locate_archive
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import ask_adapter, read_start_commands, read_upgraded_commands
@@ -46,11 +46,9 @@ class Reproducer:
             name: NodeLocation(name, f"127.0.0.{number + 1}", system.port + number * _PORT_STEP, str(directory / name))
             for number, name in enumerate(names)
         }
-        self._own = own = [
-            pair for node in self._nodes.values() for pair in self._list_variables(node, are_local=False)
-        ]
-        self.variables = [*select_from_shell(os.environ), *own]
-        self.needed = {name for name, _ in own}
+        self._own = [pair for node in self._nodes.values() for pair in self._list_variables(node, are_local=False)]
+        self.variables = [*select_from_shell(os.environ), *self._own]
+        self.needed = {name for name, _ in self._own}
         """The variables that the reader has to set."""
         self.reads = False
         """Whether the commands end with a read."""
@@ -86,7 +84,8 @@ class Reproducer:
         files = ask_adapter(self._system, "files", node, nodes)
         paths = {Path(os.path.normpath(directory / name)): text for name, text in files.items()}
         outside_data = {path: text for path, text in paths.items() if not path.is_relative_to(node.data)}
-        preparation = [f"rm -rf data && tar -xzf {locate_archive(Path(), crash).name}"]
+        # Only `data` is unpacked: anything else in a stored archive could replace the adapter's programs.
+        preparation = [f"rm -rf data && tar -xzf {locate_archive(Path(), crash).name} data"]
         preparation += self._write_files(outside_data, directory, variables)
 
         def quote(word: str) -> str:
@@ -116,11 +115,11 @@ class Reproducer:
 
     def _ask_read_command(self, read: Read) -> list[str]:
         """Return the command of the adapter's optional method `read_command`. The stored key must be only a number."""
-        build = getattr(self._system, "read_command", None)
-        if build is None or read.method != "read" or not isinstance(read.key, int):
+        if not hasattr(self._system, "read_command") or read.method != "read" or not isinstance(read.key, int):
             return []
         variables, node = self._create_variables(self._directory), next(iter(self._nodes.values()))
-        command = " ".join(variables.replace(str(word), '"${}"', shlex.quote) for word in build(node, read.key))
+        words = to_argv(ask_adapter(self._system, "read_command", node, read.key))
+        command = " ".join(variables.replace(word, '"${}"', shlex.quote) for word in words)
         self.needed |= variables.used - {"PWD"}
         return [f"for attempt in $(seq 30); do sleep 1; {command} && break; done"]
 
