@@ -20,8 +20,8 @@ _TRACE = (
     r"|goroutine \d+ |created by |\[signal |exit status \d+$|Node\.js v|(?i:(runtime )?stack( ?(back)?trace)?:$)"
     r"|\*\*\* Check failure"
 )
-_USAGE = r"(?i)\s*usage\b"
-_AFTER_USAGE = r"(?i)(\S+: )?(error|fatal)\b|\d{4}[-/]\d\d"
+_USAGE = r"(?i)\s*usage(:(?! *\d)| of \S+:$|$)"
+_AFTER_USAGE = rf"(?i:(\S+: )?(error|fatal|panic)\b|traceback|exception|thread ')|\d{{4}}[-/]\d\d|(?!\s|-).*{_LEVEL}"
 _FAREWELL = (
     r"(?i)(^|[]:|#*\"-]|\b(error|fatal|warn))\s*([a-z]+ ){0,4}"
     r"(exit(ing|ed| code| status)|aborting|aborted|shut(ting|s)? ?down|stopp(ed|ing)|terminating|(good)?bye)\b"

@@ -218,7 +218,11 @@ def test_a_correct_cluster_passes_under_faults_and_leaves_nothing(machines: Mach
     assert isinstance(faults, list)
     assert {row["fault"] for row in faults} == {"partition", "kill", "pause", "clock"}
     run = Path(str(results["run"]))
-    assert {file.name for node in NODES for file in (run / node).iterdir()} == {"node.log", "trace.jsonl"}
+    assert {file.name for node in NODES for file in (run / node).iterdir()} == {
+        "node.log",
+        "trace.jsonl",
+        "log-times.json",
+    }
     assert ledgers() == []
 
 

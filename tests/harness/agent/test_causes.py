@@ -32,6 +32,8 @@ OUTPUTS = {
     "anyhow": ("Error: failed to open\n\nCaused by:\n    0: reading\n    1: CAUSE\n", 1),
     "glog": ("F0101 1 a.cc:7] Check failed: CAUSE\n*** Check failure stack trace: ***\n    @ 0x7f f()\n", ABORT),
     "cobra": ("Error: CAUSE\n" + USAGE, 1),
+    "no usage text": ("usage: 10 MB\nUsage is high\nthe CAUSE is empty\n", 1),
+    "an earlier usage text": ("usage: helper [-h]\nINFO serving\nthe CAUSE is empty\n", 1),
     "flag": ("CAUSE\nUsage of toy:\n  -errors\n    \tfail on an error\n", 2),
     "argparse": ("usage: toy [-h]\n           [-d D]\ntoy: error: CAUSE\n", 2),
     "zookeeper": (
