@@ -70,7 +70,7 @@ def check(
       "reference" (the Wing-Gong search).
     - `all_keys=True` checks every key, instead of stopping at the first violation. If the model's keys are independent,
       they are always checked one at a time, starting with the key that has the fewest operations.
-    - `isolation` is the isolation level for the models `list-append` and `rw-register`; by default strict-serializable.
+    - `isolation` is the level for `list-append`, `rw-register` and `predicate`; by default strict-serializable.
     - `consistency` is "linearizable" or "eventual". With "eventual", only the final reads of a set or a counter are
       checked. "eventual" is the default for a set whose history has an operation named `broadcast`.
 
@@ -146,7 +146,8 @@ def _require_real_time_check(history: History, model: Model, engine: str, isolat
     """Raise ModelError if an isolation level was requested, or if the history has no real-time order."""
     if isolation is not None:
         what = f"engine {engine}" if hooks_of(model).has_isolation_levels(model) else f"model {model.name}"
-        raise ModelError(f"{what} has no isolation levels; the models list-append and rw-register do, with engine auto")
+        others = "the models list-append, rw-register and predicate do, with engine auto"
+        raise ModelError(f"{what} has no isolation levels; {others}")
     if not history.has_real_time:
         raise ModelError(
             f"{history.source}: the history has no invocations, so linearizability cannot be checked; record them, "
@@ -162,7 +163,7 @@ def _check_transactions(
 
     types = ReplyTypes(survey, model)
     typed = TypedCheck(history, model, types, meter, lambda part, _: check_transactions(part, model, isolation, meter))
-    return typed.check_isolation(isolation)
+    return _state_claim(typed.check_isolation(isolation), history, model)
 
 
 def _check_properties(history: History, model: Model, engine: str, all_keys: bool) -> Result:

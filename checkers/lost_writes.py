@@ -4,8 +4,9 @@ At an isolation level that respects real time, each key by itself is a lineariza
 elements. The checker for those can tell the two apart.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 from msgspec import UNSET, structs
 
@@ -17,13 +18,19 @@ from splitbrain.checkers.history import NEVER, History, Operation
 from splitbrain.checkers.history.display import format_key
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.transactions import LIST_APPEND, TransactionStep, steps_with_raw_reads
+from splitbrain.checkers.models.predicate import PREDICATE, parse_predicate_steps
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.transactions.kernels.dependencies import REALTIME
 from splitbrain.checkers.transactions.levels import parse_level
 from splitbrain.checkers.violation import Violation
 
 _OPERATION_NAMES = {"r": "read", "w": "write", "append": "add"}
+_PARSERS: dict[str, Callable[[Operation], list[TransactionStep]]] = {
+    LIST_APPEND: partial(steps_with_raw_reads, are_lists=True),
+    RW_REGISTER: partial(steps_with_raw_reads, are_lists=False),
+    PREDICATE: parse_predicate_steps,
+}
 
 
 def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault_times: Sequence[float]) -> Violations:
@@ -34,22 +41,21 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
     level = parse_level(isolation.level).necessary
     if level is None or level.time != REALTIME:
         return Violations((), is_complete=True)
-    are_lists = isolation.model == LIST_APPEND
     transactions, is_well_formed = [], True
     try:
         with interruptible_by(meter):
             for op in interruptible(history):
                 try:
                     if op.status != "fail":
-                        transactions.append((op, _list_external_steps(op, are_lists)))
+                        transactions.append((op, _list_external_steps(op, isolation.model)))
                 except ModelError:
                     is_well_formed = False
-                    transactions.append(_as_indeterminate(op, are_lists))
+                    transactions.append(_as_indeterminate(op, isolation.model))
     except BudgetExceededError:
         return Violations((), is_complete=False)
     width = max((len(steps) for _, steps in transactions), default=1)
     ops = [op for transaction, steps in transactions for op in _as_operations(transaction, steps, width)]
-    result = check(History(ops, history.source), "set" if are_lists else "register", meter=meter)
+    result = check(History(ops, history.source), "register" if isolation.model == RW_REGISTER else "set", meter=meter)
     if result.violation is None:
         return Violations((), is_complete=is_well_formed and result.verdict is Verdict.VALID)
     violations, is_complete = find_all_violations(result, meter, fault_times)
@@ -57,14 +63,14 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
     return Violations([_with_transaction_ranks(violation, width) for violation in lost], is_well_formed and is_complete)
 
 
-def _as_indeterminate(transaction: Operation, are_lists: bool) -> tuple[Operation, list[TransactionStep]]:
+def _as_indeterminate(transaction: Operation, model: str) -> tuple[Operation, list[TransactionStep]]:
     """Return a malformed transaction as indeterminate, with the writes that it requested if those can be read.
 
     Leaving out a write cannot make another one look lost. A read of its value is unexpected, which is not a loss.
     """
     indeterminate = structs.replace(transaction, status="info", result=None, return_time=None, return_rank=NEVER)
     try:
-        return indeterminate, _list_external_steps(indeterminate, are_lists)
+        return indeterminate, _list_external_steps(indeterminate, model)
     except ModelError:
         return indeterminate, []
 
@@ -95,13 +101,14 @@ def _with_transaction_ranks(violation: Violation, width: int) -> Violation:
     return replace(violation, blocked=restore(violation.blocked), window=window, prefix=prefix)
 
 
-def _list_external_steps(transaction: Operation, are_lists: bool) -> list[TransactionStep]:
+def _list_external_steps(transaction: Operation, model: str) -> list[TransactionStep]:
     """Return the externally visible steps: all appends, the last write of each key, and reads that precede either.
 
     In a history of lists, reads that returned something other than a list or null are omitted. Raises ModelError.
     """
     reads, updates, written = [], {}, set()
-    for step in steps_with_raw_reads(transaction, are_lists):
+    are_lists = model != RW_REGISTER
+    for step in _PARSERS[model](transaction):
         if step.action != "r":
             written.add(step.key)
             updates[step if are_lists else step.key] = step

@@ -13,6 +13,7 @@ from splitbrain.checkers.models.lock import fenced_lock, lock, mutex, reentrant_
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, NotApplicableError, State, Step
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
+from splitbrain.checkers.models.predicate import PREDICATE, predicate
 from splitbrain.checkers.models.properties import EVENTUAL, LINEARIZABLE, is_property_model, log, total_queue
 from splitbrain.checkers.models.queue import priority_queue, queue, stack, unordered_queue
 from splitbrain.checkers.models.register import (
@@ -53,6 +54,7 @@ __all__ = [
     "multi_register",
     "mutex",
     "nondeterministic",
+    "predicate",
     "priority_queue",
     "queue",
     "reentrant_lock",
@@ -92,8 +94,12 @@ MODELS: Mapping[str, Callable[[Any], Model]] = {
     "bank": bank,
     "list-append": list_append,
     "rw-register": rw_register,
+    "predicate": predicate,
 }
 """The built-in models by name. Each function takes the initial value, or None for the default."""
+
+TRANSACTION_MODELS = (LIST_APPEND, RW_REGISTER, PREDICATE)
+"""The models that have isolation levels. Each has a workload of the same name."""
 
 
 def get(name: str, initial: object = None) -> Model:
@@ -113,7 +119,7 @@ def claims_linearizability(name: str, consistency: str | None = None) -> bool:
 
 def name_promise(name: str, consistency: str | None = None, isolation: str | None = None) -> str:
     """Return what people call the check of a history by that model or workload, such as "serializable"."""
-    if isolation is not None or name in (LIST_APPEND, RW_REGISTER):
+    if isolation is not None or name in TRANSACTION_MODELS:
         return isolation or "isolation"
     if consistency == EVENTUAL or name.startswith(f"{EVENTUAL}-"):
         return EVENTUAL

@@ -18,6 +18,7 @@ from splitbrain.checkers.history.values import Boolean, Map, as_integer
 from splitbrain.checkers.models.lock import parse_token
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
+from splitbrain.checkers.models.predicate import PREDICATE, has_predicates
 from splitbrain.checkers.models.properties import BROADCAST, FINAL_READ, LOG, LOG_OPERATIONS
 from splitbrain.checkers.models.replies.normalize import DELETES, find_synonyms
 from splitbrain.checkers.models.schema import NULL, type_of
@@ -46,7 +47,8 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
 
     Pass `counted=True` if you know that each register's version starts at 0 and grows by 1 with each update.
 
-    For a history of transactions, the model is `list-append` if the first transaction that writes uses `append`.
+    For a history of transactions, the model is `list-append` if the first transaction that writes uses `append`. It
+    is `predicate` if the steps are `insert` and `select`.
 
     If no model fits, the cause may be a corrupt read, such as one that returns a string when all others return
     integers. `guess` therefore tries again for each type of result: here, once without the string read and once without
@@ -61,6 +63,8 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
     names = {op.f for op in examples}
     if not names:
         return "register"
+    if "txn" in names and has_predicates(op.value or op.result for op in operations):
+        return PREDICATE
     if synonyms := _choose_synonyms(names):
         renamed = [replace(op, f=synonyms.get(op.f, op.f)) for op in operations]
         return guess(renamed, counted=counted)

@@ -20,6 +20,9 @@ class Hooks:
     has_isolation_levels: Callable[[Model], bool] = lambda _: False
     """Whether `checkers.transactions` can decide the model's histories."""
 
+    transaction_model: str = ""
+    """The name by which `checkers.transactions` knows the model, even if a user has renamed it."""
+
     eventual: str = ""
     """The name of the eventually consistent form of the model in `checkers.properties`, if it has one."""
 

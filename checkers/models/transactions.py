@@ -7,6 +7,7 @@ much faster than a search does, and also checks weaker isolation levels.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from enum import Enum
+from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec import UNSET
@@ -18,7 +19,9 @@ from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
 from splitbrain.checkers.models.schema import LIST, NULL, Field, Schema
 
-_ACTIONS = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
+Actions = Mapping[str, str]
+"""The names that steps may have in a history, each with its canonical action. Messages use the first name."""
+_ACTIONS: Actions = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
 
 LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
 Store = frozenset[tuple[State, Any]]
@@ -35,10 +38,10 @@ class TransactionStep(NamedTuple):
 def parse_transaction(operation: Operation, are_lists: bool) -> list[TransactionStep]:
     """Return the steps of a transaction, with what it read if it succeeded. Raises ModelError."""
     steps = steps_with_raw_reads(operation, are_lists)
-    return [_normalize_list_read(step) if step.action == "r" else step for step in steps] if are_lists else steps
+    return [normalize_list_read(step) if step.action == "r" else step for step in steps] if are_lists else steps
 
 
-def steps_with_raw_reads(operation: Operation, are_lists: bool) -> list[TransactionStep]:
+def steps_with_raw_reads(operation: Operation, are_lists: bool, actions: Actions = _ACTIONS) -> list[TransactionStep]:
     """Like `parse_transaction`, but do not validate or normalize the results of list reads. Raises ModelError.
 
     An operation other than `txn` with neither argument nor result has no steps.
@@ -46,15 +49,14 @@ def steps_with_raw_reads(operation: Operation, are_lists: bool) -> list[Transact
     invocation, reply = operation.value, operation.result
     if invocation is None and reply is None and operation.f != "txn":  # such as Jepsen's :init
         return []
+    parse = partial(parse_steps, are_lists=are_lists, actions=actions)
     if operation.status != "ok":
-        steps = parse_steps(
-            (reply or ()) if invocation is None and operation.status == "fail" else invocation, are_lists
-        )
+        steps = parse((reply or ()) if invocation is None and operation.status == "fail" else invocation)
         return [step._replace(value=UNSET) if step.action == "r" else step for step in steps]
-    steps = parse_steps(recorded_steps(operation), are_lists)
+    steps = parse(recorded_steps(operation))
     if reply is None and any(step.action == "r" and step.value in (None, UNSET) for step in steps):
         raise ModelError("the transaction succeeded without a result; expected its steps, with what each read returned")
-    if invocation is not None and _strip_read_results(parse_steps(invocation, are_lists)) != _strip_read_results(steps):
+    if invocation is not None and _strip_read_results(parse(invocation)) != _strip_read_results(steps):
         raise ModelError(f"{format_value(invocation)} was answered with {format_value(reply)}; expected the same steps")
     return steps
 
@@ -72,29 +74,34 @@ def forget_reads(operation: Operation, should_keep: Callable[[object], bool]) ->
     return replace(operation, result=tuple(step if should_keep(step) else step[:2] for step in steps))
 
 
-def _get_action(step: object) -> str | None:
+def get_action(step: object, actions: Actions = _ACTIONS) -> str | None:
     """Return the canonical action of a transaction step, or None if the step is malformed."""
     if not isinstance(step, tuple | list) or len(step) not in (2, 3):
         return None
-    return _ACTIONS.get(str(step[0]).removeprefix(":"))
+    return actions.get(str(step[0]).removeprefix(":"))
 
 
-def parse_steps(steps: object, are_lists: bool) -> list[TransactionStep]:
+def parse_steps(steps: object, are_lists: bool, actions: Actions = _ACTIONS) -> list[TransactionStep]:
     """Parse the steps of an invocation or a reply, without validating read results. Raises ModelError."""
     write = "append" if are_lists else "w"
     if not isinstance(steps, tuple):
-        raise ModelError(
-            f'{format_value(steps)} is not a transaction; expected steps: [["r", key, null], ["{write}", key, 1]]'
-        )
+        expected = f'[["{_spell("r", actions)}", key, null], ["{_spell(write, actions)}", key, 1]]'
+        raise ModelError(f"{format_value(steps)} is not a transaction; expected steps: {expected}")
     result = []
     for step in steps:
-        action = _get_action(step)
+        action = get_action(step, actions)
         if action is None or (action != "r" and (action != write or len(step) == 2)):
-            raise ModelError(f'step {format_value(step)}: expected ["r", key, result] or ["{write}", key, value]')
+            expected = f'["{_spell("r", actions)}", key, result] or ["{_spell(write, actions)}", key, value]'
+            raise ModelError(f"step {format_value(step)}: expected {expected}")
         if action == "w" and step[2] is None:
             raise ModelError(f"step {format_value(step)} writes null, which stands for no value; use multi-register")
         result.append(TransactionStep(action, step[1], step[2] if len(step) == 3 else UNSET))
     return result
+
+
+def _spell(action: str, actions: Actions) -> str:
+    """Return the name of a canonical action for messages."""
+    return next(name for name in actions if actions[name] == action)
 
 
 def _strip_read_results(steps: Iterable[TransactionStep]) -> list[object]:
@@ -102,7 +109,7 @@ def _strip_read_results(steps: Iterable[TransactionStep]) -> list[object]:
     return [step[:2] if step.action == "r" else step for step in steps]
 
 
-def _normalize_list_read(read: TransactionStep) -> TransactionStep:
+def normalize_list_read(read: TransactionStep) -> TransactionStep:
     """Return the read with a null result as the empty list. Raises ModelError for a result that is not a list."""
     if read.value is None:
         return read._replace(value=())
@@ -149,17 +156,12 @@ def _has_isolation_levels(model: Model) -> bool:
     return model.step is _rw_register_step or (model.step is _list_append_step and not model.initial)
 
 
-def built_in_name(model: Model) -> str:
-    """Return "list-append" or "rw-register" for a transactional model, even if a user has renamed it."""
-    return LIST_APPEND if model.step is _list_append_step else RW_REGISTER
-
-
 def has_appends(values: Iterable[object]) -> bool:
     """Return whether the first writing transaction appends. Stops at a non-null value that is not a transaction."""
     for steps in (value for value in values if value is not None):
-        if not isinstance(steps, tuple | list) or not all(map(_get_action, steps)):
+        if not isinstance(steps, tuple | list) or not all(map(get_action, steps)):
             return False
-        if writes := {*map(_get_action, steps)} - {"r"}:
+        if writes := {*map(get_action, steps)} - {"r"}:
             return "append" in writes
     return False
 
@@ -168,9 +170,9 @@ def guess_transaction_model(operations: Iterable[Operation]) -> str | None:
     """Return the model of these transactions by their first write, or else by what they read; None for others."""
     model = None
     for steps in (value for value in map(recorded_steps, operations) if value is not None):
-        if not isinstance(steps, tuple) or not all(map(_get_action, steps)):
+        if not isinstance(steps, tuple) or not all(map(get_action, steps)):
             return None
-        if writes := {*map(_get_action, steps)} - {"r"}:
+        if writes := {*map(get_action, steps)} - {"r"}:
             return LIST_APPEND if "append" in writes else RW_REGISTER
         model = LIST_APPEND if any(isinstance(step[-1], tuple) for step in steps) else model or RW_REGISTER
     return model
@@ -203,7 +205,12 @@ def _execute_steps(state: Store, steps: Iterable[TransactionStep], *, are_lists:
     return frozenset((store | {key: (*store.get(key, ()), *elements) for key, elements in appended.items()}).items())
 
 
-class _TransactionSchema(Schema):
+class TransactionSchema(Schema):
+    """The values that the steps of transactions read and write."""
+
+    actions = _ACTIONS
+    list_types: tuple[type[Iterable[object]], ...] = (tuple,)
+
     def __init__(self, *, are_lists: bool) -> None:
         self._are_lists = are_lists
 
@@ -214,7 +221,7 @@ class _TransactionSchema(Schema):
         values = self._list_values(recorded_steps(op), writes=False)
         if self._are_lists:
             yield Field(op.f, (LIST, NULL)), values
-            values = [element for value in values if isinstance(value, tuple) for element in value]
+            values = [element for value in values if isinstance(value, self.list_types) for element in value]
         yield Field(op.f), values
 
     def list_written_values(self, op: Operation) -> Iterable[object]:
@@ -233,7 +240,7 @@ class _TransactionSchema(Schema):
     def _list_values(self, steps: object, writes: bool) -> list[object]:
         """Return the values that the steps wrote or read; none if they are malformed, which the model reports."""
         with suppress(ModelError):
-            known = (step for step in parse_steps(steps, self._are_lists) if step.value is not UNSET)
+            known = (step for step in parse_steps(steps, self._are_lists, self.actions) if step.value is not UNSET)
             return [step.value for step in known if (step.action != "r") == writes]
         return []
 
@@ -243,9 +250,9 @@ def _has_no_steps(op: Operation) -> bool:
     return op.status == "ok" and op.f == "txn" and not isinstance(op.result, tuple | None)
 
 
-Hooks(has_isolation_levels=_has_isolation_levels, schema=_TransactionSchema(are_lists=True)).attach_to(
-    _list_append_step
-)
-Hooks(has_isolation_levels=_has_isolation_levels, schema=_TransactionSchema(are_lists=False)).attach_to(
-    _rw_register_step
-)
+Hooks(
+    has_isolation_levels=_has_isolation_levels, transaction_model=LIST_APPEND, schema=TransactionSchema(are_lists=True)
+).attach_to(_list_append_step)
+Hooks(
+    has_isolation_levels=_has_isolation_levels, transaction_model=RW_REGISTER, schema=TransactionSchema(are_lists=False)
+).attach_to(_rw_register_step)

@@ -42,7 +42,7 @@ _FLAWS = {  # name, common name, and the weakest level that forbids it
     dependencies.ABORTED: ("G1a", "aborted read", levels.READ_COMMITTED),
     dependencies.INTERMEDIATE: ("G1b", "intermediate read", levels.READ_COMMITTED),
     dependencies.TORN: ("torn", "", levels.READ_COMMITTED),
-    dependencies.INTERNAL: ("internal", "own write not read", levels.READ_ATOMIC),
+    dependencies.INTERNAL: ("internal", "own write not read", levels.REPEATABLE_READ),
 }
 _MAX_CASES, _MAX_STEPS, _MAX_EDGES_PER_SENTENCE, _MAX_LIST_LENGTH = 20, 12, 4, 6
 
@@ -50,10 +50,12 @@ _MAX_CASES, _MAX_STEPS, _MAX_EDGES_PER_SENTENCE, _MAX_LIST_LENGTH = 20, 12, 4, 6
 class ProofBuilder:
     """Builds the anomalies of one history. Parameters called `read` and `write` are step numbers in its table."""
 
+    append_verb = "appended"
+
     def __init__(self, transactions: Transactions, requested: RequestedLevel) -> None:
         self._requested, self._initial = requested, dict(transactions.initial)
         self._transactions, self._are_lists = transactions, transactions.table.are_lists
-        self._write_verb = "appended" if self._are_lists else "wrote"
+        self._write_verb = self.append_verb if self._are_lists else "wrote"
         self._position_cache: dict[int, dict[object, int]] = {}
 
     def explain_flawed_reads(self, checked_level: Level = levels.STRICT_SERIALIZABLE) -> Iterator[IsolationAnomaly]:
@@ -80,9 +82,10 @@ class ProofBuilder:
     def explain_cycle(self, cycle: Cycle, is_shortest: bool = True) -> IsolationAnomaly:
         """Return the anomaly that a dependency cycle proves, with its name, the levels it rules out, and its edges."""
         edges = [self._explain_edge(link) for link in cycle]
+        name, common_name = self._name_cycle(cycle)
         anomaly = self._build_anomaly(
-            levels.classify_cycle(cycle) + _time_suffix(cycle),
-            levels.common_name(cycle),
+            name + _time_suffix(cycle),
+            common_name,
             _summarize_cycle(edges),
             lambda level: level.forbids(cycle),
             (link.before for link in cycle),
@@ -100,7 +103,7 @@ class ProofBuilder:
         cases = [
             Case(self._describe_assumptions(cycle), [self._explain_edge(link) for link in cycle]) for cycle in cycles
         ]
-        name, common_name = levels.classify_cycle(cycles[0]), levels.common_name(cycles[0])
+        name, common_name = self._name_cycle(cycles[0])
         if self._are_lists:
             name, common_name = "overlapping-writers", ""
         anomaly = self._build_anomaly(
@@ -117,6 +120,14 @@ class ProofBuilder:
         )
         return replace(anomaly, cases=cases[:_MAX_CASES], cases_left_out=len(cases[_MAX_CASES:]))
 
+    def _name_cycle(self, cycle: Cycle) -> tuple[str, str]:
+        """Return the formal and the informal name of a cycle."""
+        return levels.classify_cycle(cycle), levels.common_name(cycle)
+
+    def _list_shown_steps(self, transaction: int) -> Sequence[TransactionStep]:
+        """Return the steps of a transaction as a proof shows them."""
+        return self._transactions.steps(transaction)
+
     def _list_involved(self, link: Link) -> list[int]:
         """Return the source transaction of an edge, and the writers whose order it assumes."""
         return [link.before, *map(self._transactions.owner, link.assumed_order or ())]
@@ -128,7 +139,7 @@ class ProofBuilder:
 
         The rule lost-update is titled "G-single (lost update)".
         """
-        steps = {index: self._transactions.steps(index) for index in sorted([*dict.fromkeys(involved)][:MAX_ROWS])}
+        steps = {index: self._list_shown_steps(index) for index in sorted([*dict.fromkeys(involved)][:MAX_ROWS])}
         title = name.replace("lost-update", "G-single")
         common_name = common_name if title == name else "lost update"
         return IsolationAnomaly(
@@ -179,7 +190,7 @@ class ProofBuilder:
         earlier, later = own_writes[: own_writes.index(value)], own_writes[own_writes.index(value) + 1 :]
         value_text, write_text = (
             format_value(value),
-            f"{_transaction_name(writer)} {self._write_verb} {format_value(value)}",
+            f"{transaction_name(writer)} {self._write_verb} {format_value(value)}",
         )
         if flaw == dependencies.INTERNAL:
             before = own_writes[
@@ -222,7 +233,7 @@ class ProofBuilder:
 
     def _explain_edge(self, link: Link) -> Dependency:
         """Return the edge with a sentence that justifies it. Raises AssertionError if the history disagrees."""
-        before, after = _transaction_name(link.before), _transaction_name(link.after)
+        before, after = transaction_name(link.before), transaction_name(link.after)
         first, second = self._transactions.operation(link.before), self._transactions.operation(link.after)
         key, holds = None, first.return_rank < second.call_rank
         if link.kind == REALTIME:
@@ -280,7 +291,7 @@ class ProofBuilder:
 
     def _describe_write_order(self, pair: WriteOrder) -> str:
         """Return a clause that says that one transaction wrote to a key before another did."""
-        earlier, later = (_transaction_name(self._transactions.owner(write)) for write in pair)
+        earlier, later = (transaction_name(self._transactions.owner(write)) for write in pair)
         return f"{earlier} {self._write_verb} to {_format_step_key(self._transactions.step(pair[0]))} before {later}"
 
     # -- steps
@@ -300,13 +311,13 @@ class ProofBuilder:
 
     def _describe_write(self, write: int) -> str:
         """Return a clause that names the transaction of step `write` and the value that it wrote or appended."""
-        writer = _transaction_name(self._transactions.owner(write))
+        writer = transaction_name(self._transactions.owner(write))
         return f"{writer} {self._write_verb} {format_value(self._transactions.step(write).value)}"
 
     def _describe_read(self, read: int, around: int | None = None) -> str:
         """Return a clause such as "T2 read key 1 = [3, 4]". A long list is shown only `around` that position."""
         step = self._transactions.step(read)
-        reader = _transaction_name(self._transactions.owner(read))
+        reader = transaction_name(self._transactions.owner(read))
         return f"{reader} read {_format_step_key(step)} = {_format_step_value(step, self._are_lists, around)}"
 
 
@@ -320,7 +331,7 @@ def explain_corrupt_read(
         values = step.value if are_lists and isinstance(step.value, tuple) else (step.value,)
         if step.action == "r" and reply.value in values:
             value = _format_step_value(step, are_lists, values.index(reply.value))
-            read = f"{_transaction_name(index)} read {_format_step_key(step)} = {value}"
+            read = f"{transaction_name(index)} read {_format_step_key(step)} = {value}"
             return IsolationAnomaly(
                 rule=name,
                 title=name,
@@ -329,7 +340,7 @@ def explain_corrupt_read(
                 window=_serialize_transactions(history, are_lists, {index: steps}),
             )
     raise AssertionError(
-        f"the history does not confirm that {_transaction_name(index)} read {format_value(reply.value)}"
+        f"the history does not confirm that {transaction_name(index)} read {format_value(reply.value)}"
     )
 
 
@@ -342,7 +353,7 @@ def _serialize_transactions(
     times = TimeFormatter(operations.values(), span)
     return [
         Transaction(
-            name=_transaction_name(index),
+            name=transaction_name(index),
             steps=_format_steps(steps[index], are_lists, operation.status),
             **asdict(serialize_operation(operation, times)),
         )
@@ -372,7 +383,7 @@ def _format_step_value(step: TransactionStep, are_lists: bool, around: int | Non
     return f"[{'..., ' * (begin > 0)}{format_value(value[begin:end])[1:-1]}{', ...' * (end < len(value))}]"
 
 
-def _transaction_name(transaction: int) -> str:
+def transaction_name(transaction: int) -> str:
     """Return the display name of a transaction: "T1" for index 0."""
     return f"T{transaction + 1}"
 

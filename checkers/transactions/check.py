@@ -7,7 +7,7 @@ ruled out by an anomaly whose proof has been verified against the recorded opera
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import cast
+from typing import NamedTuple, cast
 
 import msgspec
 
@@ -17,8 +17,10 @@ from splitbrain.checkers.history.columnar.codes import OK
 from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.kernels.c_types import Words
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.hooks import hooks_of
+from splitbrain.checkers.models.predicate import PREDICATE
 from splitbrain.checkers.models.replies.types import MistypedReply
-from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, Store, built_in_name
+from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, Store
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.transactions.anomalies import ProofBuilder, explain_corrupt_read
 from splitbrain.checkers.transactions.dependencies import Transactions, require_budget
@@ -33,6 +35,7 @@ from splitbrain.checkers.transactions.levels import (
     RequestedLevel,
     parse_level,
 )
+from splitbrain.checkers.transactions.predicates import PredicateProofs, PredicateTransactions
 
 ENGINE = "transactions"
 SEARCH_STEPS, SEARCH_STEPS_PER_TRANSACTION = 1_000_000, 500  # the step budget of the search, for each level
@@ -41,9 +44,25 @@ _TRIAL_TIME_SHARE = 0.5  # of a search's time, for the orders in which commits r
 _MORE_TIME_HINT = "a longer time limit may decide it"
 
 
+class _Encoding(NamedTuple):
+    """How the steps of a model become a table, and how its anomalies are explained."""
+
+    are_lists: bool
+    transactions: type[Transactions] = Transactions
+    proofs: type[ProofBuilder] = ProofBuilder
+    has_predicates: bool = False
+
+
+_ENCODINGS = {
+    LIST_APPEND: _Encoding(are_lists=True),
+    RW_REGISTER: _Encoding(are_lists=False),
+    PREDICATE: _Encoding(True, PredicateTransactions, PredicateProofs, has_predicates=True),
+}
+
+
 def check_transactions(history: History, model: Model, isolation: str | None, meter: Meter) -> Result:
     """Return the result of `check_isolation` for a model that has isolation levels."""
-    return check_isolation(history, built_in_name(model), isolation, meter, cast(Store, model.initial))
+    return check_isolation(history, hooks_of(model).transaction_model, isolation, meter, cast(Store, model.initial))
 
 
 def check_isolation(
@@ -54,24 +73,25 @@ def check_isolation(
     O(n) for lists, unless snapshot isolation requires ordering appends that no transaction read. The result also covers
     the other levels. The verdict is unknown if no transaction succeeded, or if the budget runs out first.
     """
-    requested = parse_level(isolation)
+    encoding = _ENCODINGS[model]
+    requested = parse_level(isolation, encoding.has_predicates)
     unknown = Result(verdict=Verdict.UNKNOWN, reason="", engine=ENGINE, operations=len(history))
     try:
-        transactions = Transactions(history, model == LIST_APPEND, meter, initial)
+        transactions = encoding.transactions(history, encoding.are_lists, meter, initial)
     except BudgetExceededError as error:
         return replace(unknown, reason=f"{error} before the dependencies were known")
     table = transactions.table
     status = memoryview(table.status)
     if not any(status[owner] == OK for owner in memoryview(table.transaction)):
         return replace(unknown, reason="no transaction succeeded")
-    return _LevelChecker(transactions, requested, meter).build_result()
+    return _LevelChecker(model, transactions, requested, meter).build_result()
 
 
 def with_corrupt_read(
     result: Result, history: History, model: Model, isolation: str | None, reply: MistypedReply
 ) -> Result:
     """Return the result of a history with a corrupt read, given its result without that read."""
-    name, requested = built_in_name(model), parse_level(isolation)
+    name, requested = hooks_of(model).transaction_model, parse_level(isolation)
     garbage = explain_corrupt_read(history, name == LIST_APPEND, reply, requested)
     anomalies = _deduplicate_anomalies([garbage, *(result.isolation.anomalies if result.isolation else ())])
     undecided = [] if requested.necessary else [requested.name]
@@ -115,10 +135,11 @@ def _find_levels_without_their_order(history: History, levels: Sequence[Level]) 
 class _LevelChecker:
     """Decides every level on construction, collecting a witness or an anomaly for each."""
 
-    def __init__(self, transactions: Transactions, requested: RequestedLevel, meter: Meter) -> None:
+    def __init__(self, model: str, transactions: Transactions, requested: RequestedLevel, meter: Meter) -> None:
+        self._model, self._encoding = model, _ENCODINGS[model]
         self._transactions, self._requested, self._meter = transactions, requested, meter
         self._search_steps = SEARCH_STEPS + SEARCH_STEPS_PER_TRANSACTION * len(transactions.history)
-        self._proofs = ProofBuilder(transactions, requested)
+        self._proofs = self._encoding.proofs(transactions, requested)
         self._anomalies = list(self._proofs.explain_flawed_reads())
         self._witnesses: dict[Level, tuple[Words, Words]] = {}
         self._obstacles: dict[Level, str] = {}  # why a level is undecided
@@ -150,8 +171,8 @@ class _LevelChecker:
             msgspec.structs.replace(anomaly, rules_out=[name for name in anomaly.rules_out if name not in reopened])
             for anomaly in self._anomalies
         ]
-        self._transactions = Transactions(clean.history, clean.table.are_lists, self._meter, clean.initial, dirty=True)
-        self._proofs = ProofBuilder(self._transactions, self._requested)
+        self._transactions = type(clean)(clean.history, clean.table.are_lists, self._meter, clean.initial, dirty=True)
+        self._proofs = self._encoding.proofs(self._transactions, self._requested)
         self._anomalies += self._proofs.explain_flawed_reads(level)
         if self._is_undecided(level):
             self._decide(level)
@@ -232,7 +253,7 @@ class _LevelChecker:
         if level is None and not any(requested.name in anomaly.rules_out for anomaly in self._anomalies):
             undecided = [*dict.fromkeys([*undecided, requested.name])]
         isolation = Isolation(
-            model=LIST_APPEND if self._transactions.table.are_lists else RW_REGISTER,
+            model=self._model,
             level=requested.name,
             strongest=[level.name for level in self._witnesses],
             undecided=undecided,

@@ -1,7 +1,7 @@
 """Encode transactions as a table of integers, and infer their version orders and ww, wr and rw dependencies."""
 
 from array import array
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from msgspec import UNSET
 
@@ -41,13 +41,16 @@ class Transactions:
     state of `rw_register`.
     """
 
+    can_be_scanned = True  # whether `scan_table` reads the same steps as `parse`
+
     def __init__(
         self, history: History, are_lists: bool, meter: Meter, initial: Store = frozenset(), dirty: bool = False
     ) -> None:
         self.history, self.initial, self.is_dirty = history, initial, dirty
+        self._are_lists = are_lists
         self._steps: dict[int, list[TransactionStep]] = {}
-        scanned = scan_table(history) if are_lists else None
-        self.table = table = scanned or _build_table(history, are_lists, meter, dict(initial))
+        scanned = scan_table(history) if are_lists and self.can_be_scanned else None
+        self.table = table = scanned or _build_table(history, self.parse, are_lists, meter, dict(initial))
         require_budget(meter, WORD_BYTES * (_WORDS_PER_STEP * len(table.key) + len(table.values)))
         if dirty:
             table.status = as_words([FAIL if status == INFO else status for status in memoryview(table.status)])
@@ -83,7 +86,7 @@ class Transactions:
             second_location, first_location = (
                 self.history.where(self.operation(self.owner(step))) for step in (second, first)
             )
-            _, key, value = self.step(second)
+            _, key, value = self.recorded_step(second)
             alternative = "" if self.table.are_lists else ", or use the model multi-register"
             raise ModelError(
                 f"{second_location}: {format_value(value)} is written to {format_value(key)} twice, "
@@ -119,14 +122,22 @@ class Transactions:
         """Return the history's operation for a transaction index."""
         return self.history.operations[transaction]
 
+    def parse(self, operation: Operation) -> list[TransactionStep]:
+        """Return the steps that the table has for an operation. A subclass may rewrite them. Raises ModelError."""
+        return parse_transaction(operation, self._are_lists)
+
+    def recorded_step(self, step: int) -> TransactionStep:
+        """Return the step of the history from which `parse` made the step with this number."""
+        return self.step(step)
+
     def steps(self, transaction: int) -> list[TransactionStep]:
-        """Return the steps as they were recorded."""
+        """Return the parsed steps of a transaction."""
         if transaction not in self._steps:
-            self._steps[transaction] = parse_transaction(self.operation(transaction), self.table.are_lists)
+            self._steps[transaction] = self.parse(self.operation(transaction))
         return self._steps[transaction]
 
     def step(self, step: int) -> TransactionStep:
-        """Return the recorded step for a step number, which counts across all transactions."""
+        """Return the parsed step for a step number, which counts across all transactions."""
         transaction = self.owner(step)
         return self.steps(transaction)[int(step - self.table.first_step[transaction])]
 
@@ -162,7 +173,13 @@ def scan_table(history: History) -> Table | None:
     return table
 
 
-def _build_table(history: History, are_lists: bool, meter: Meter, initial: Mapping[State, object]) -> Table:
+def _build_table(
+    history: History,
+    parse: Callable[[Operation], list[TransactionStep]],
+    are_lists: bool,
+    meter: Meter,
+    initial: Mapping[State, object],
+) -> Table:
     """Build the table from decoded operations. Raises BudgetExceededError, or ModelError for a malformed one.
 
     A read of a register's `initial` value has no values, like a read of an empty list.
@@ -173,7 +190,7 @@ def _build_table(history: History, are_lists: bool, meter: Meter, initial: Mappi
     for index, operation in enumerate(history):
         require_budget(meter)
         try:
-            steps = parse_transaction(operation, are_lists)
+            steps = parse(operation)
         except ModelError as error:
             raise ModelError(f"{history.where(operation)}: {error}") from None
         for name, target, value in steps:

@@ -34,7 +34,8 @@ class Level(NamedTuple):
     """An isolation level. It forbids cycles of dependencies up to `last_kind` (ww, wr, rw) and of `time` edges.
 
     With `snapshots`, it allows cycles that have two consecutive rw edges. `atomic_for` says which reads of a
-    transaction must observe all writes of another, once it has observed one of them.
+    transaction must observe all writes of another, once it has observed one of them. With `keeps_rows`, a
+    transaction never misses a row that it has inserted or selected, which ALL_READS implies.
     """
 
     name: str
@@ -42,10 +43,12 @@ class Level(NamedTuple):
     time: int = NONE
     snapshots: bool = False
     atomic_for: int = ALL_READS
+    keeps_rows: bool = False
 
     def implies(self, other: "Level") -> bool:
         """Return whether every history that satisfies this level also satisfies `other`."""
         allows_more = self.snapshots and not other.snapshots and other.last_kind == RW
+        allows_more |= other.keeps_rows and not (self.keeps_rows or self.atomic_for == ALL_READS)
         forbids_as_much = self.last_kind >= other.last_kind and self.atomic_for >= other.atomic_for
         return forbids_as_much and self.time >= other.time and not allows_more
 
@@ -55,7 +58,9 @@ class Level(NamedTuple):
             return False
         if sorted(link.kind for link in cycle) == [WR, RW]:  # a fractured read
             observing, missing = sorted(cycle, key=lambda link: link.kind)
-            return self.atomic_for >= (LATER_READS if observing.after_step < missing.before_step else ALL_READS)
+            if observing.after_step < missing.before_step:
+                return self.atomic_for >= LATER_READS or (self.keeps_rows and is_changed_read(cycle))
+            return self.atomic_for == ALL_READS
         return all(link.kind <= max(self.last_kind, self.time) for link in cycle)
 
 
@@ -73,10 +78,13 @@ LEVELS = (
 )
 """Each level precedes all levels that it implies."""
 
+REPEATABLE_READ = Level("repeatable-read", WR, atomic_for=NO_READS, keeps_rows=True)
+"""PL-2.99 for inserts and selects. It allows their rw edges, which are on predicates, unless the row had been read."""
+
 ON_REQUEST = (STRONG_SESSION_SNAPSHOT_ISOLATION, READ_ATOMIC, MONOTONIC_ATOMIC_VIEW)
 """Levels that a result mentions only if the check is about them, since scripts compare the lists of levels in it."""
 
-CYCLE_NAMES = ("G0", "G1c", "lost-update", "G-single", "G-nonadjacent", "G2-item")
+CYCLE_NAMES = ("G0", "G1c", "lost-update", "PMP", "G-single", "G-nonadjacent", "G2-item", "G2")
 """The most severe first."""
 
 
@@ -96,7 +104,7 @@ def common_name(cycle: Cycle) -> str:
     """Return the informal name of a cycle, such as "write skew", or "" if it has none."""
     kinds, name = sorted(link.kind for link in cycle), classify_cycle(cycle)
     if kinds == [WR, RW]:
-        return "non-repeatable read" if cycle[0].key == cycle[1].key else "read skew"
+        return "non-repeatable read" if is_changed_read(cycle) else "read skew"
     if kinds == [WR, WR, RW, RW] and name == "G-nonadjacent":
         return "long fork"
     if kinds[-1] > RW:
@@ -104,6 +112,11 @@ def common_name(cycle: Cycle) -> str:
     if kinds[0] == RW:
         return "write skew"
     return {"G0": "write cycle", "G1c": "circular information flow"}.get(name, "")
+
+
+def is_changed_read(cycle: Cycle) -> bool:
+    """Return whether the cycle is that of two reads of one key in a transaction, of which only one sees a write."""
+    return sorted(link.kind for link in cycle) == [WR, RW] and cycle[0].key == cycle[1].key
 
 
 def _has_adjacent_rw(cycle: Cycle) -> bool:
@@ -125,7 +138,7 @@ _SYNONYMS = {
     "PL-SS": "strict-serializable",
     "conflict-serializable": "serializable",
     "PL-3": "serializable",
-    "repeatable-read": "serializable",  # they differ only in reads by predicate, which these histories do not have
+    "repeatable-read": "serializable",  # they differ only in reads by predicate; see `parse_level`
     "PL-2.99": "serializable",
     "PL-SI": "snapshot-isolation",
     "PL-2": "read-committed",
@@ -165,7 +178,10 @@ class RequestedLevel(NamedTuple):
     @property
     def levels(self) -> list[Level]:
         """The levels to decide and report, the strongest first."""
-        return [level for level in LEVELS if level not in ON_REQUEST or level in (self.sufficient, self.necessary)]
+        levels = [level for level in LEVELS if level not in ON_REQUEST or level in (self.sufficient, self.necessary)]
+        if self.sufficient is REPEATABLE_READ:
+            levels.insert(levels.index(READ_COMMITTED), REPEATABLE_READ)
+        return levels
 
     def list_ruled_out(self, is_violated: Callable[[Level], bool]) -> list[str]:
         """Return the names of the violated `levels`, and this level's name if that follows."""
@@ -174,9 +190,11 @@ class RequestedLevel(NamedTuple):
         return [*names, self.name] if self.necessary in violated and self.name not in names else names
 
 
-def parse_level(name: str | None) -> RequestedLevel:
+def parse_level(name: str | None, has_predicates: bool = False) -> RequestedLevel:
     """Return the level with this name, by default the strongest. Raises ModelError if there is none."""
     name = STRICT_SERIALIZABLE.name if name is None else name
+    if has_predicates and name in (REPEATABLE_READ.name, "PL-2.99"):
+        return RequestedLevel(REPEATABLE_READ.name, name, REPEATABLE_READ, REPEATABLE_READ)
     if level := _BY_NAME.get(_SYNONYMS.get(name, name)):
         title = name if name == level.name else f"{name} (checked as {level.name})"
         return RequestedLevel(level.name, title, level, level)

@@ -30,6 +30,7 @@ LOG_SETTINGS = {
 SCHEMA = """\
 CREATE DATABASE test;
 CREATE TABLE test.lists (id BIGINT PRIMARY KEY, elements MEDIUMTEXT);
+CREATE TABLE test.grouped_rows (group_id BIGINT, value BIGINT, INDEX (group_id));
 CREATE USER test;
 GRANT ALL ON test.* TO test;
 """
@@ -39,7 +40,7 @@ CONFLICTS = (pymysql.constants.ER.LOCK_DEADLOCK, pymysql.constants.ER.LOCK_WAIT_
 
 class MySQL(System):
     about = "transactions on one MySQL server"
-    workloads = ["list-append"]
+    workloads = ["list-append", "predicate"]
     settings = {"isolation": ["repeatable-read", "serializable"], "logs": ["large", "small"]}
     stress_settings = {"logs": ["small"]}
     has_failover = False
@@ -98,6 +99,12 @@ class Client:
             self.cursor.execute("SELECT elements FROM lists WHERE id = %s", [key])
             row = self.cursor.fetchone()
             return action, key, json.loads(f"[{row[0]}]") if row else []
+        if action == "select":
+            self.cursor.execute("SELECT value FROM grouped_rows WHERE group_id = %s", [key])
+            return action, key, [row for (row,) in self.cursor.fetchall()]
+        if action == "insert":
+            self.cursor.execute("INSERT INTO grouped_rows VALUES (%s, %s)", [key, value])
+            return action, key, value
         append = "ON DUPLICATE KEY UPDATE elements = CONCAT(elements, ',', %s)"
         self.cursor.execute(f"INSERT INTO lists VALUES (%s, %s) {append}", [key, str(value), str(value)])
         return action, key, value

@@ -28,6 +28,7 @@ WORKLOADS: OpenRegistry[Workload] = OpenRegistry(
         "log": "splitbrain.harness.workloads.log:Log",
         "list-append": "splitbrain.harness.workloads.transactions:ListAppend",
         "rw-register": "splitbrain.harness.workloads.transactions:RwRegister",
+        "predicate": "splitbrain.harness.workloads.transactions:Predicate",
     },
 )
 

@@ -85,6 +85,7 @@ class PostgreSQL(InstalledSystem):
         "register",
         *cas_objects.WORKLOADS,
         *values.WORKLOADS,
+        "predicate",
     )
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
@@ -122,6 +123,9 @@ class PostgreSQL(InstalledSystem):
     def form(self, nodes: Sequence[NodeLocation]) -> None:
         session = Session(nodes[0], choose_socket_timeout_s(self))
         session.query("CREATE TABLE IF NOT EXISTS registers (key text PRIMARY KEY, value text, version int DEFAULT 1)")
+        # The index is not unique, so that an insert that takes effect twice shows.
+        session.query("CREATE TABLE IF NOT EXISTS grouped_rows (group_id text, value text)")
+        session.query("CREATE INDEX IF NOT EXISTS rows_by_group ON grouped_rows (group_id)")
         session.close()
 
     def status(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NodeStatus | None:
@@ -195,7 +199,7 @@ class PostgresClient:
 
         A transaction that only reads goes to the node for reads.
         """
-        only_reads = all(action == "r" for action, _, _ in steps)
+        only_reads = all(action in ("r", "select") for action, _, _ in steps)
         session, level = (self._reads, self._level_of_reads) if only_reads else (self._writes, self._level)
         try:
             # Random transactions often deadlock, and by default all would then wait for a second.
@@ -219,6 +223,12 @@ def _execute_step(session: Session, action: str, key: object, value: object) -> 
     if action == "r":
         rows = session.query(f"SELECT value FROM registers WHERE key = {_sql_literal(key)}")
         return values.decode_value(rows[0][0] if rows else None)
+    if action == "select":
+        rows = session.query(f"SELECT value FROM grouped_rows WHERE group_id = {_sql_literal(key)}")
+        return [decode_stored(row[0]) for row in rows]
+    if action == "insert":
+        session.query(f"INSERT INTO grouped_rows VALUES ({_sql_literal(key)}, {_sql_literal(value)})")
+        return value
     comma, old = ("',' || ", "registers.value || ") if action == "append" else ("", "")
     insert = f"INSERT INTO registers VALUES ({_sql_literal(key)}, {comma}{_sql_literal(value)})"
     session.query(f"{insert} ON CONFLICT (key) DO UPDATE SET value = {old}excluded.value")
