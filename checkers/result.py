@@ -10,6 +10,8 @@ from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.violation import Violation
 
+MAX_RULE_LENGTH = 200
+
 
 class Verdict(StrEnum):
     """The answer of a check.
@@ -38,6 +40,31 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
     return Verdict.VALID if seen else Verdict.UNKNOWN
 
 
+@dataclass(frozen=True)
+class Failure:
+    """One failure that a custom check found. List it in `Result.failures`, or return it from `Check.check`.
+
+    - `rule` names the kind of failure, such as "lost event", in one line of at most 200 characters. It goes into the
+      signature unchanged, so leave out keys, values and whatever else differs between runs.
+    - `message` describes this occurrence. Its first line is the summary, and any others are the evidence.
+
+    Reports keep the first failure of each of up to 50 rules, and cut its evidence to 200 lines of 500 characters.
+    """
+
+    rule: str
+    message: str = ""
+
+    def __post_init__(self) -> None:
+        if not (isinstance(self.rule, str) and isinstance(self.message, str)):
+            raise TypeError("the rule and the message of a Failure must be strings")
+        # To shorten a rule instead could give two of them one signature.
+        if not (self.rule.strip() and self.rule.isprintable() and len(self.rule) <= MAX_RULE_LENGTH):
+            raise ValueError(f"the rule of a Failure must be one line of 1 to {MAX_RULE_LENGTH} printable characters")
+
+    def __str__(self) -> str:
+        return f"{self.rule}: {message}" if (message := self.message.strip()) else self.rule
+
+
 @dataclass(frozen=True, kw_only=True)
 class Result:
     """The result of a check.
@@ -47,6 +74,8 @@ class Result:
     - `witness` proves a valid verdict. It is a linearization that was replayed against the model. It is None for
       models that need no linearization, such as `total-queue`.
     - `violation` explains an invalid verdict.
+    - `failures` lists all that a custom check found, besides any `violation` or `anomaly`. A result with failures is
+      invalid, whichever verdict it was given, and a run reports them instead of `reason`.
     - `relevant` holds the operations that can affect the verdict.
     - `keys` holds the result of each key, if keys were checked separately. A key can have two results: one for a reply
       with corrupt data, and one for another violation.
@@ -84,6 +113,20 @@ class Result:
     question: str = field(default="", repr=False)
     isolation: Isolation | None = field(default=None, repr=False)
     schedule: Sequence[int] = field(default=(), repr=False)
+    failures: Sequence[Failure] = field(default=(), repr=False)
+    _was_unknown: bool = field(default=False, repr=False)
+
+    def __post_init__(self) -> None:
+        if type(self.verdict) is not Verdict:  # a custom check may give the plain word, which `is` would not match
+            vars(self)["verdict"] = Verdict(self.verdict)
+        if self.failures == ():
+            return
+        vars(self)["failures"] = failures = tuple(self.failures)  # a list could still grow after the verdict is set
+        if not all(isinstance(failure, Failure) for failure in failures):
+            raise TypeError("`failures` must be a list of splitbrain.Failure")
+        if failures and self.verdict is not Verdict.INVALID:
+            reason, was_unknown = str(failures[0]).partition("\n")[0], self.verdict is Verdict.UNKNOWN
+            vars(self).update(verdict=Verdict.INVALID, reason=reason, witness=None, _was_unknown=was_unknown)
 
     def _prepend_keys_lazily(self, first: Iterable["Result"]) -> "Result":
         """Return a copy with `first` prepended to `keys`. `first` is not iterated until `keys` is read."""
@@ -125,11 +168,12 @@ class Result:
 
     def render(self) -> str:
         """Return the full report. Its last line has the verdict and the reason."""
+        failures = "".join(f"{failure}\n" for failure in self.failures)
         if self.anomaly is not None:
-            return f"{self.anomaly.table()}\n{self.verdict}: {self.reason}"
+            return f"{failures}{self.anomaly.table()}\n{self.verdict}: {self.reason}"
         if self.violation is None:
-            return f"{self.verdict}: {self.reason}"
-        return f"{self.violation.table()}\n{self.verdict}: {self.violation.misfit}"
+            return f"{failures}{self.verdict}: {self.reason}"
+        return f"{failures}{self.violation.table()}\n{self.verdict}: {self.violation.misfit}"
 
 
 def valid_reason(operations: int, keys: int | None = None) -> str:

@@ -506,9 +506,29 @@ def describe_module(page: ApiPage) -> Iterator[str]:
             yield format_text(definition.docstring)
 
 
+def describe_systems() -> Iterator[str]:
+    """List `splitbrain.systems`. The members of the adapters are those of `System`, so only constructors are shown."""
+    yield "## Built-in adapters"
+    yield "`splitbrain.systems` exports these classes [for subclassing](../extending.md#extend-a-built-in-adapter)."
+    rows = []
+    for system, (adapter, *others) in import_module("splitbrain.systems")._MODULES.items():
+        calls = []
+        for name in others:
+            definition = find_definition("splitbrain.systems", name)
+            assert definition is not None
+            constructor = find_members(definition).get("__init__")
+            if constructor and isinstance(constructor.node, Function):
+                calls.append(f"`{name}({', '.join(list_parameters(constructor.node, constructor.module))})`")
+            else:
+                calls.append(f"`{name}`")
+        rows.append((f"[`{adapter}`](../../harness/systems/builtin/{system}.py)", ", ".join(calls)))
+    yield format_table(("adapter", "client"), rows)
+
+
 def generate_pages() -> dict[str, str]:
     """Return the text of each page by its file name."""
     pages = {page.file: format_page(page.module, describe_module(page)) for page in API_PAGES}
+    pages["splitbrain.md"] += "".join(f"\n{block}\n" for block in describe_systems())
     return {"commands.md": format_page("Commands", describe_commands()), **pages}
 
 

@@ -32,5 +32,5 @@ def test_every_option_of_a_command_has_a_row(name):
 @pytest.mark.parametrize("module", ["splitbrain", "splitbrain.generators", "splitbrain.models"])
 def test_every_public_name_has_a_heading(module):
     text = (REFERENCE / f"{module.rpartition('.')[2]}.md").read_text()
-    names = set(import_module(module).__all__) - {"generators", "models", "strategies"}
+    names = set(import_module(module).__all__) - {"generators", "models", "strategies", "systems"}
     assert set(re.findall(r"^## (?:class |constant )?`(\w+)`$", text, re.MULTILINE)) == names

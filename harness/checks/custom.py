@@ -10,8 +10,18 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers.history import Event, History
+from splitbrain.checkers.result import Failure as CustomFailure
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.checks.outcome import (
+    CUSTOM_FAILURES,
+    MAX_REASON_LENGTH,
+    Check,
+    DescribedViolation,
+    Failure,
+    bound_detail,
+    convert_failures,
+    failed_check,
+)
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation
@@ -21,8 +31,6 @@ from splitbrain.harness.systems.base import System
 
 _RULE = "the custom check failed"
 """Messages name keys, values and nodes, so the check's name is all that a stable signature can have."""
-_MAX_REASON_LENGTH = 500
-_MAX_DETAIL_LINES = 200
 
 Declared = checks.Check | type[checks.Check]
 
@@ -114,13 +122,18 @@ async def _run_with_timeout(
 
 def _convert_result(declared: Declared, result: object) -> Check:
     """Return the row of a check that returned `result`."""
-    if result is None or result is True:
+    if isinstance(result, CustomFailure):
+        result = [result]
+    if result is None or result is True or (isinstance(result, list | tuple) and not result):
         return Check(Verdict.VALID, "the check passed")
+    if isinstance(result, list | tuple) and all(isinstance(item, CustomFailure) for item in result):
+        failures, is_complete = convert_failures(result, f"the check {declared.name} failed: ")
+        return failed_check(failures, CUSTOM_FAILURES, is_complete)
     if result is False:
         return _build_failed_row(declared.name, f"it returned False{_locate(declared)}")
     if isinstance(result, str) and result.strip():
         return _build_failed_row(declared.name, result)
-    hint = "return None or True to pass, and False or a message to fail"
+    hint = "return None or True to pass, and False, a message or a list of splitbrain.Failure to fail"
     return build_unknown_row(declared.name, f"it returned {short(repr(result), 60)}{_locate(declared)}; {hint}")
 
 
@@ -135,23 +148,19 @@ def _convert_exception(declared: Declared, error: BaseException) -> Check:
         first_line, newline, rest = (str(error).strip() or frames[-1].line or "an assertion failed").partition("\n")
         return _build_failed_row(declared.name, f"{first_line}{where}{newline}{rest}")
     problem = f"it raised {type(error).__name__}: {short(str(error))}{where}"
-    return build_unknown_row(declared.name, problem, _bound_detail("".join(traceback.format_exception(error))))
+    return build_unknown_row(declared.name, problem, bound_detail("".join(traceback.format_exception(error))))
 
 
 def _build_failed_row(name: str, message: str) -> Check:
     """Return an invalid row, with the first line of the message as its reason and the others as its detail."""
     first_line, _, rest = message.strip().partition("\n")
-    reason = f"the check {name} failed: {short(first_line, _MAX_REASON_LENGTH)}"
-    return failed_check([Failure(reason, _bound_detail(rest), DescribedViolation(_RULE))])
+    reason = f"the check {name} failed: {short(first_line, MAX_REASON_LENGTH)}"
+    return failed_check([Failure(reason, bound_detail(rest), DescribedViolation(_RULE))])
 
 
 def build_unknown_row(name: str, problem: str, detail: str = "") -> Check:
     """Return the row of a check that reached no verdict."""
     return Check(Verdict.UNKNOWN, f"the check {name} has no verdict: {problem}", detail)
-
-
-def _bound_detail(text: str) -> str:
-    return "\n".join(short(line, _MAX_REASON_LENGTH) for line in text.splitlines()[:_MAX_DETAIL_LINES])
 
 
 def _find_source(declared: Declared) -> tuple[str, int]:

@@ -16,7 +16,15 @@ from splitbrain.checkers.linearizability.results import drop_partial_key_count, 
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
-from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, crashed_check, failed_check
+from splitbrain.harness.checks.outcome import (
+    CUSTOM_FAILURES,
+    Check,
+    DescribedViolation,
+    Failure,
+    convert_failures,
+    crashed_check,
+    failed_check,
+)
 from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Identity, plain_words, without_details
 from splitbrain.harness.store import HISTORY
@@ -75,9 +83,13 @@ def _may_still_become_valid(test: Test, history: History) -> bool:
 
 def _run_workload_check(test: Test, history: History, limit_s: float | None) -> Result:
     """Check the history with the workload's checker. Raises `TypeError` if that returns no `Result`."""
-    result = test.new_workload().check(history, Budget(seconds=limit_s))
+    return require_result(test.new_workload().check(history, Budget(seconds=limit_s)), test.workload)
+
+
+def require_result(result: object, workload: str) -> Result:
+    """Return what the workload's check returned. Raises `TypeError` if that is no `Result`."""
     if not isinstance(result, Result):
-        raise TypeError(f"`check` of {test.workload} returned {short(repr(result))}, which is no Result")
+        raise TypeError(f"`check` of {workload} returned {short(repr(result))}, which is no Result")
     return result
 
 
@@ -95,7 +107,10 @@ def _describe_failures(result: Result, history: History, search: _SearchContext)
             is_complete &= is_part_complete
     except (Exception, SystemExit):  # noqa: BLE001 - whatever fails now, the verdict must not be lost
         is_complete = False
-    return failed_check(failures or [_build_first_failure(result, history)], legacy, is_complete)
+    if not failures and (result.violation or result.anomaly or not result.failures):
+        failures = [_build_first_failure(result, history)]
+    custom, has_all_rules = convert_failures(result.failures)
+    return failed_check([*failures, *custom], CUSTOM_FAILURES if custom else legacy, is_complete and has_all_rules)
 
 
 def _find_failures(result: Result, history: History, search: _SearchContext) -> Iterator[tuple[list[Failure], bool]]:
@@ -113,8 +128,11 @@ def _find_failures(result: Result, history: History, search: _SearchContext) -> 
             return
         history = history.part(rest)
         result = _run_workload_check(search.test, history, search.meter.seconds_left)
+        yield convert_failures(result.failures)
     if result.anomaly is not None:
         yield _find_anomalies(result, history, search)
+    elif result.failures:
+        yield [], not result._was_unknown
     elif result.verdict is Verdict.INVALID:
         yield [_build_first_failure(result, history)], False  # the user's own checker does not say where it stopped
     else:

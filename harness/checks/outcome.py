@@ -15,12 +15,22 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.raft.check import InvariantViolation
+from splitbrain.checkers.result import Failure as CustomFailure
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
+from splitbrain.harness.escape import short
 from splitbrain.harness.signature import Identity
 
 MAX_STORED_KEYS = 100
+MAX_CUSTOM_RULES = 50
+MAX_REASON_LENGTH = 500
+_MAX_DETAIL_LINES = 200
+
+CUSTOM_FAILURES = Identity("the check listed its failures")
+"""The legacy identity of such a check. With that of its first failure, a baseline entry without a scope would accept
+all the others too.
+"""
 
 
 class BrokenInvariant(msgspec.Struct, frozen=True):
@@ -133,6 +143,24 @@ def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is
         is_complete=is_complete,
         legacy=legacy or first.identity,
     )
+
+
+def convert_failures(failures: Sequence[CustomFailure], prefix: str = "") -> tuple[list[Failure], bool]:
+    """Return the first failure of each rule, bounded and escaped, and whether no rule was left out."""
+    by_rule: dict[str, list[CustomFailure]] = {}
+    for failure in failures:
+        by_rule.setdefault(failure.rule, []).append(failure)
+    converted = []
+    for first, *others in list(by_rule.values())[:MAX_CUSTOM_RULES]:
+        summary, _, evidence = str(first).partition("\n")
+        reason = prefix + short(summary, MAX_REASON_LENGTH) + (f" (and {len(others)} more)" if others else "")
+        converted.append(Failure(reason, bound_detail(evidence), DescribedViolation(first.rule)))
+    return converted, len(by_rule) <= MAX_CUSTOM_RULES
+
+
+def bound_detail(text: str) -> str:
+    """Return the start of a user's text, with each line shortened and escaped."""
+    return "\n".join(short(line, MAX_REASON_LENGTH) for line in text.splitlines()[:_MAX_DETAIL_LINES])
 
 
 def crashed_check(error: BaseException) -> Check:

@@ -18,6 +18,7 @@ from splitbrain.harness import escape
 from splitbrain.harness.checks.coverage import ErrorShare, error_shares
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.checks.outcome import CUSTOM_FAILURES
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.replay.command import bug_report_command, list_confirmations, replay_command, user_code_flags
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
@@ -81,7 +82,8 @@ def render_screen(test: Test, results: Results, run: Path) -> str:
     The report page has the complete timeline and the evidence of every violation.
     """
     further = [other.reason for check in results.checks.values() for other in check.others]
-    if len(further) > _MAX_FURTHER_FAILURES:
+    # The author of a custom check has chosen which failures matter, so none is left out.
+    if len(further) > _MAX_FURTHER_FAILURES and all(row.legacy != CUSTOM_FAILURES for row in results.checks.values()):
         shown = _MAX_FURTHER_FAILURES - 1
         further[shown:] = [f"{len(further) - shown} more violations; see the report page"]
     *summary, last = _render_summary(test, results, run, further)

@@ -18,7 +18,10 @@ from splitbrain.harness.timeouts import require_seconds
 
 if TYPE_CHECKING:
     from splitbrain.checkers.history import History
+    from splitbrain.checkers.result import Failure
     from splitbrain.harness.nodes.location import NodeLocation
+
+    _Answer = bool | str | Failure | Sequence[Failure] | None
 
 BUILT_IN_CHECKS: Final = ("linearizable", "invariants", "recovery", "exits", "log-patterns", "nemesis", "stats")
 """The rows of `results.json` whose names a custom check cannot have."""
@@ -47,10 +50,11 @@ class Check:
 
     def check(
         self, history: History, logs: Mapping[str, str], nodes: Sequence[NodeLocation]
-    ) -> bool | str | Awaitable[bool | str | None] | None:
+    ) -> _Answer | Awaitable[_Answer]:
         """Return None or True to pass. Return False or a message, or raise `AssertionError`, to fail.
 
-        Any other exception makes the verdict unknown.
+        To give each kind of failure its own signature, return a list of `Failure`; an empty list passes. Any other
+        exception or result makes the verdict unknown.
 
         The harness calls this method in a separate thread after the final reads, while the nodes still run.
 

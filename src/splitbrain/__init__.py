@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from splitbrain import generators as generators
     from splitbrain import models as models
     from splitbrain import strategies as strategies
+    from splitbrain import systems as systems
     from splitbrain.checkers.api import check as check
     from splitbrain.checkers.budget import Budget as Budget
     from splitbrain.checkers.history import Event as Event
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.models import ModelError as ModelError
     from splitbrain.checkers.models.model import Anomaly as Anomaly
     from splitbrain.checkers.models.model import Projections as Projections
+    from splitbrain.checkers.result import Failure as Failure
     from splitbrain.checkers.result import Result as Result
     from splitbrain.checkers.result import Verdict as Verdict
     from splitbrain.checkers.violation import Violation as Violation
@@ -68,7 +70,7 @@ _MODULES = {
     "checkers.api": ("check",),
     "checkers.models": ("ILLEGAL", "Illegal", "Model", "ModelError"),
     "checkers.models.model": ("Anomaly", "Projections"),
-    "checkers.result": ("Result", "Verdict"),
+    "checkers.result": ("Failure", "Result", "Verdict"),
     "checkers.violation": ("Violation",),
     "harness.compose.system": ("ComposeSystem",),
     "harness.nodes.location": ("NodeLocation",),
@@ -94,6 +96,7 @@ _SUBMODULES = {
     "generators": "harness.generator",
     "models": "checkers.models",
     "strategies": "harness.testing.strategies",
+    "systems": "systems",
 }
 """Public names that are modules themselves."""
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Annotated, NamedTuple
 
 from click.exceptions import Exit
+from msgspec.structs import replace
 
 from splitbrain import checkers
 from splitbrain.checkers import HistoryError, ModelError, Verdict
@@ -23,7 +24,7 @@ from splitbrain.harness.commands.check.file import KEYS_SPLIT_NOTE, build_unchec
 from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions, parse_flags
 from splitbrain.harness.commands.check.result import FileResult
 from splitbrain.harness.commands.console.output import Terminal, one_line
-from splitbrain.harness.commands.console.parameters import Argument
+from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
 
 GRACE_S = 0.5  # after the time limit, so that a check can stop by itself and report its progress
@@ -39,6 +40,7 @@ PRELOADED_MODULES = (
     "splitbrain.checkers.linearizability.search.encoders",
     "splitbrain.checkers.linearizability.search.engine",
 )
+MODEL_OPTIONS = ("--model", "--init", "--engine", "--result", "--negative-balances", "--explain", "--linearization")
 PROCESS_KILLED = "the process that checked it was killed, perhaps because memory ran out"
 
 
@@ -52,8 +54,15 @@ class FileCheck(NamedTuple):
 def check_command(
     paths: Annotated[list[Path], Argument(help="History files, their directories, or - for standard input.")],
     flags: CheckFlags,
+    workload: Annotated[
+        str | None, Flag(help="Use the check of this workload instead of a model: a name, or file.py[:Class].")
+    ] = None,
+    system: Annotated[
+        str | None, Flag(help="With --workload: the run's custom adapter or Compose file, which says what it promises.")
+    ] = None,
 ) -> None:
     """Decide whether recorded histories are linearizable. Exits 0 valid, 1 invalid, 2 unknown, 254 bad input."""
+    _reject_unused_options(flags, workload, system)
     if flags.invariants:
         from splitbrain.harness.commands.check.traces import check_traces
 
@@ -61,11 +70,21 @@ def check_command(
     if len(paths) > 1 and STANDARD_INPUT in map(str, paths):
         raise UsageError("standard input (-) must be the only file")
     try:
-        options = parse_flags(flags)
+        options = replace(parse_flags(flags), workload=workload, system=system)
+        _reject_unused_options(options.flags, workload, system)  # now with those of `--mapping`
         results = _check_and_advise([FileCheck(path, options) for path in paths])
     except (ModelError, OSError) as error:  # a model or file that does not fit is bad input
         raise UsageError(_describe_error(error)) from error
     raise Exit(_report_results(results, flags.graph, flags.as_json).exit_code)
+
+
+def _reject_unused_options(flags: CheckFlags, workload: str | None, system: str | None) -> None:
+    """Raise `UsageError` for an option that has no effect with `--workload`, or none without it."""
+    if workload is None and system is not None:
+        raise UsageError("--system: only for --workload; add that, or omit it")
+    for option, *_ in flags.list_given() if workload is not None else ():
+        if option in (*MODEL_OPTIONS, "--invariants"):
+            raise UsageError(f"{option}: not for --workload, which has its own check; omit one of them")
 
 
 def _report_results(results: Sequence[FileResult], graph: Path | None, as_json: bool) -> Verdict:
@@ -231,6 +250,7 @@ def _print_results(results: Sequence[FileResult], verdict: Verdict, terminal: Te
             if topic != "keys"
         ]
     )
+    terminal.lines(f"failure, in {result.path}: {failure.reason}" for result in results for failure in result.failures)
     completed = [result for result in results if result.verdict != "error"]
     missing = f", {len(results) - len(completed)} not checked" if len(completed) < len(results) else ""
     count = sum(result.verdict is verdict for result in completed)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal
 
 from msgspec.structs import replace
 
-from splitbrain.checkers import Result, Verdict, formats
+from splitbrain.checkers import ModelError, Result, Verdict, formats
 from splitbrain.checkers.api import interleave_witnesses
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history.values import to_json_value
@@ -19,8 +19,9 @@ from splitbrain.checkers.models import claims_linearizability
 from splitbrain.checkers.models.properties import EVENTUAL, EVENTUAL_DATATYPES, is_property_model
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER
 from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions
-from splitbrain.harness.commands.check.result import FileResult, LinearizedOperation, UnfinishedOperation
+from splitbrain.harness.commands.check.result import FileResult, LinearizedOperation, ListedFailure, UnfinishedOperation
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import shell, short
 
 if TYPE_CHECKING:
     from splitbrain.harness.workloads.base import Workload
@@ -35,10 +36,10 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
     """
     start, meter = time.perf_counter(), Meter(options.budget)
     try:
-        loaded = formats.load(path, options.conventions, limits=options.limits, meter=meter)
+        loaded = formats.load(path, _choose_conventions(path, options), limits=options.limits, meter=meter)
     except BudgetExceededError as error:  # the history was not read to its end
         return build_unchecked_result(path, options, Verdict.UNKNOWN, str(error), start)
-    outcome = check_loaded(path, loaded, options, meter)
+    outcome = _check_as_requested(path, loaded, options, meter)
     if outcome.result.verdict is Verdict.VALID and path.is_dir():
         from splitbrain.harness.stored_runs.run import read_results
 
@@ -46,6 +47,44 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
         if saved is not None and (problem := saved.find_truncated_file(path)) is not None:
             return build_unchecked_result(path, options, Verdict.UNKNOWN, problem, start)
     return describe_outcome(path, loaded, outcome, options, meter)
+
+
+def _choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions:
+    """Return how to read the history. Unlike a model, a workload is not tried on other readings of it."""
+    conventions = options.conventions
+    if options.workload is None:
+        return conventions
+    from splitbrain.harness.store import DEFINITION
+
+    if not (path / DEFINITION).exists():
+        return replace(conventions, strict=True)
+    return replace(conventions, keyed="no") if conventions.keyed == AUTO else conventions  # as the run's check saw it
+
+
+def _check_as_requested(path: Path, loaded: formats.LoadedHistory, options: CheckOptions, meter: Meter) -> ModelResult:
+    """Check a history with `--workload`. Without that option, say so if a guessed model replaces a custom check."""
+    if options.workload is not None:
+        from splitbrain.harness.commands.check.workload import check_with_workload  # it imports most of the harness
+
+        budget = meter.part(steps=options.budget.steps).budget
+        return check_with_workload(options.workload, path, loaded, options, budget)
+    if not (path.is_dir() and options.flags.model == AUTO and (hint := _suggest_workload(path))):
+        return check_loaded(path, loaded, options, meter)
+    try:
+        outcome = check_loaded(path, loaded, options, meter)
+    except ModelError as error:
+        raise UsageError(f"{hint}. Without it: {error}") from error
+    return replace(outcome, hint="; ".join(filter(None, [hint, outcome.hint])))
+
+
+def _suggest_workload(directory: Path) -> str:
+    """Return how to check a run with its custom workload, or "" if it has none."""
+    from splitbrain.harness.stored_runs.run import read_test
+    from splitbrain.harness.workloads import WORKLOADS
+
+    if not (name := read_test(directory).workload) or name in WORKLOADS:
+        return ""
+    return f"the check of this run's custom workload was not used; if you trust it, add --workload {shell(short(name))}"
 
 
 def build_unchecked_result(
@@ -124,7 +163,19 @@ def describe_outcome(
         consistency=outcome.consistency,
         linearization=tuple(_list_linearization(outcome)) if flags.linearization else None,
     )
+    if result.failures:
+        described = _add_failures(described, result)
     return replace(described, text="\n".join(_list_lines(described, result, flags.all_keys)))
+
+
+def _add_failures(described: FileResult, result: Result) -> FileResult:
+    """Return the description with the failures that a custom check listed, bounded as in a run's results."""
+    from splitbrain.harness.checks.outcome import MAX_REASON_LENGTH, convert_failures
+
+    failures, is_complete = convert_failures(result.failures)
+    listed = tuple(ListedFailure(failure.violation.rule, failure.reason, failure.detail) for failure in failures)
+    notes = described.notes | ({} if is_complete else {"failures": f"only the first {len(listed)} rules are shown"})
+    return replace(described, failures=listed, notes=notes, reason=short(result.reason, MAX_REASON_LENGTH))
 
 
 def _list_lines(described: FileResult, result: Result, shows_all: bool) -> Iterator[str]:
@@ -140,7 +191,9 @@ def _list_lines(described: FileResult, result: Result, shows_all: bool) -> Itera
         yield f"consistency: {described.consistency}"
     proofs = result.isolation.anomalies if result.isolation and shows_all else [result.violation or result.anomaly]
     yield from (proof.table() for proof in proofs if proof is not None)
-    yield f"{result.verdict}: {result.reason}"
+    for failure in described.failures:
+        yield from (f"failure: {failure.reason}", *(f"    {line}" for line in failure.detail.splitlines()))
+    yield f"{result.verdict}: {described.reason}"
 
 
 def _classify_unfinished(outcome: ModelResult, meter: Meter) -> Iterator[UnfinishedOperation]:

@@ -140,6 +140,8 @@ class CheckOptions(Struct, frozen=True):
     results: dict[str, str]
     budget: Budget
     limits: FileLimits
+    workload: str | None = None
+    system: str | None = None
 
 
 def parse_flags(flags: CheckFlags) -> CheckOptions:

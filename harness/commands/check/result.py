@@ -36,6 +36,14 @@ class LinearizedOperation(Struct, frozen=True):
         return {name: value for name, value in msgspec.structs.asdict(self).items() if name != "text"}
 
 
+class ListedFailure(Struct, frozen=True):
+    """A failure that a custom check listed, with its text bounded and escaped."""
+
+    rule: str
+    reason: str
+    detail: str
+
+
 class FileResult(Struct, frozen=True):
     """The result of one file as plain data, since models cannot be sent between processes.
 
@@ -59,6 +67,7 @@ class FileResult(Struct, frozen=True):
     isolation: Isolation | None = None
     consistency: str | None = None
     linearization: tuple[LinearizedOperation, ...] | None = None
+    failures: tuple[ListedFailure, ...] = ()
 
     def to_json(self) -> dict[str, object]:
         """Return the object that `--json` prints."""
@@ -83,6 +92,8 @@ class FileResult(Struct, frozen=True):
             ]
         if self.linearization is not None:
             row["linearization"] = [op.to_json() for op in self.linearization] or None
+        if self.failures:
+            row["failures"] = msgspec.to_builtins(self.failures)
         if self.notes:
             row["note"] = printable("; ".join(self.notes.values()))
         return row

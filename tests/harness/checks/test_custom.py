@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain import Event, System, Verdict
+from splitbrain import Event, Failure, System, Verdict
 from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.cli import call
 from splitbrain.harness.errors import UsageError
@@ -63,7 +63,9 @@ async def fail_later(*inputs):
         (lambda *inputs: 1 / 0, "unknown", "ZeroDivisionError: division by zero (test_custom.py:"),
         (lambda *inputs: throw(SystemExit(0)), "unknown", "it raised SystemExit"),
         (lambda *inputs: throw(TimeoutError("its own")), "unknown", "it raised TimeoutError: its own"),
-        (lambda *inputs: [], "unknown", "it returned []"),
+        (lambda *inputs: [], "valid", "passed"),
+        (lambda *inputs: Failure("lost", "key 1"), "invalid", "the check calls failed: lost: key 1"),
+        (lambda *inputs: [0], "unknown", "it returned [0]"),
         (lambda history, logs, nodes: all(logs.values()), "unknown", "n2/node.log, which could not be fetched"),
     ],
 )

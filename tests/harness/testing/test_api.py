@@ -13,8 +13,8 @@ PAGE = (ROOT / "docs" / "api.md").read_text()
 DOCUMENTS = [ROOT / "README.md", *(path for path in (ROOT / "docs").glob("*.md") if path.name != "raft.md")]
 TEXTS = [*DOCUMENTS, ROOT / "harness" / "report" / "regression.py"]
 IMPORT = re.compile(r"^\s*(?:from (splitbrain[\w.]*) import (.+)|import (splitbrain[\w.]*))$", re.MULTILINE)
-ALLOWED = {"splitbrain.raft_impl.client"}
-"""The client of the Raft service, which is documented with that service."""
+ALLOWED = {"splitbrain.raft_impl.client", "splitbrain.systems"}
+"""The client of the Raft service, which is documented with that service, and the built-in adapters."""
 
 
 @pytest.mark.parametrize("name", splitbrain.__all__)

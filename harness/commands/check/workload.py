@@ -1,0 +1,91 @@
+"""`splitbrain check --workload`: check a history with a workload that the user names."""
+
+import sys
+from contextlib import redirect_stdout
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.checkers import Budget, ModelError, Result, Verdict
+from splitbrain.checkers.formats import LoadedHistory
+from splitbrain.checkers.inference.ambiguity import NONE_COMPLETED
+from splitbrain.checkers.inference.check import ModelResult
+from splitbrain.checkers.models.properties import EVENTUAL
+from splitbrain.harness import untrusted
+from splitbrain.harness.checks.history import require_result
+from splitbrain.harness.checks.outcome import crashed_check
+from splitbrain.harness.commands.check.flags import CheckOptions
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import shell, short
+from splitbrain.harness.store import DEFINITION
+from splitbrain.harness.stored_runs.run import read_isolation_level
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import format_error_location
+from splitbrain.harness.test import Test
+from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.workloads.base import Workload
+
+
+def check_with_workload(
+    name: str, path: Path, loaded: LoadedHistory, options: CheckOptions, budget: Budget
+) -> ModelResult:
+    """Return the result of the workload's check; unknown if it crashes. Raises `UsageError` or `ModelError`."""
+    history = loaded.history
+
+    def build_unknown(reason: str) -> ModelResult:
+        unknown = Result(verdict=Verdict.UNKNOWN, reason=reason, engine="none", operations=len(history))
+        return ModelResult(cls.name, unknown, ())
+
+    with redirect_stdout(sys.stderr):  # what the user's code prints must not spoil `--json`
+        cls = WORKLOADS.find(name)
+        try:
+            workload = _build_workload(name, path, options)
+            result = require_result(workload.check(history, budget), name)
+        except (UsageError, ModelError):
+            raise
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
+            return build_unknown(short(crashed_check(error).reason, 500) + format_error_location(error, cls))
+    if result.verdict is Verdict.VALID and not any(op.status == "ok" for op in history):
+        return build_unknown(NONE_COMPLETED)
+    doubts = {Verdict.VALID: loaded.find_ambiguity_if_valid(cls.name), Verdict.INVALID: loaded.ambiguity_if_invalid}
+    if ambiguity := doubts.get(result.verdict):
+        raise UsageError(ambiguity)
+    hint = ""
+    if options.flags.graph and result.verdict is Verdict.INVALID and not (result.violation or result.anomaly):
+        hint = "--graph has nothing to draw, since this check gives no counterexample"
+    return ModelResult(cls.name, result, (), hint, workload.consistency)
+
+
+def _build_workload(name: str, path: Path, options: CheckOptions) -> Workload:
+    """Return the workload, with the promises of the options, or else of the run. Raises `UsageError`."""
+    flags = options.flags
+    if (path / DEFINITION).exists():
+        workload = _load_test(name, path, options.system).new_workload()
+        if workload.has_transactions:  # the adapter may have changed since the run
+            workload.isolation = read_isolation_level(path) or workload.isolation
+    elif options.system is not None:
+        raise UsageError(f"--system: only for the directory of a run, which {path} is not; omit it")
+    else:
+        workload = WORKLOADS.find(name)()
+    if (flags.isolation or flags.all_keys) and not workload.has_transactions:
+        raise UsageError(f"{'--isolation' if flags.isolation else '--all'}: {name} has no transactions; omit it")
+    if flags.consistency and workload.has_transactions:
+        raise UsageError(f"--consistency: {name} has transactions; use --isolation instead")
+    workload.isolation = flags.isolation or workload.isolation
+    if flags.consistency:
+        workload.consistency = EVENTUAL if flags.consistency == EVENTUAL else None
+    if workload.consistency == EVENTUAL and not workload.can_be_eventual:
+        raise UsageError(f"--workload {name}: cannot check eventual consistency; use --consistency linearizable")
+    return workload
+
+
+def _load_test(workload: str, run: Path, system: str | None) -> Test:
+    """Return the run's test, with no custom code but what the user has named. Raises `UsageError`."""
+    try:
+        test = untrusted.load(run / DEFINITION, Test)
+    except untrusted.BadRecord as error:
+        raise UsageError(f"{error}; name the history file to check it without the run's settings") from error
+    if system is None and SYSTEMS.is_user_code(test.system):
+        flag = f"--system {shell(test.system)}"
+        raise UsageError(f"{run}: the workload needs the promises of the run's adapter; if you trust that, add {flag}")
+    return replace(test, workload=workload, system=test.system if system is None else system)
