@@ -228,7 +228,7 @@ def warn_of_missing_updates(history: History, result: Result) -> str:
 def _is_committed_write(op: Operation) -> bool:
     """Return whether the operation is a successful transaction with a step that does not read."""
     steps = op.value or op.result if op.f == "txn" and op.status == "ok" else ()
-    return any(str(step[0]).removeprefix(":") not in ("r", "read", "poll") for step in steps or ())
+    return any(str(step[0]).removeprefix(":") not in ("r", "read", "poll", "select") for step in steps or ())
 
 
 def _explain_vacuous_history(loaded: LoadedHistory, model: str) -> str:

@@ -127,7 +127,7 @@ class ModelCheck(Struct, frozen=True):
         return replace(outcome, hint="; ".join(filter(None, hints)))
 
     def _guess_model(self) -> str:
-        """Return the model that fits the history. Only two have isolation levels."""
+        """Return the model that fits the history. With an isolation level, it is one of transactions."""
         history = self.loaded.history
         transactional = guess_transaction_model(history) if self.isolation else None
         return transactional or models.guess(history, counted=self.counts_versions)

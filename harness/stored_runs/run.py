@@ -16,6 +16,7 @@ import msgspec
 from splitbrain.checkers import formats
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
+from splitbrain.checkers.models import TRANSACTION_MODELS
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.exercised import PointRow, Request
@@ -30,7 +31,6 @@ from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurre
 from splitbrain.harness.stored_runs.legacy import CURRENT_WORKLOAD, LEGACY_WORKLOAD, Spellings, upgrade_text
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.program import Program
 from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer, Word
 from splitbrain.harness.variables import Occurrence
@@ -298,7 +298,7 @@ def read_isolation_level(directory: Path) -> str | None:
     for check in results.checks.values() if results else ():
         if check.isolation is not None:
             return check.isolation.level
-    if test.workload not in values.WORKLOADS or test.system not in SYSTEMS:
+    if test.workload not in TRANSACTION_MODELS or test.system not in SYSTEMS:
         return None
     system = SYSTEMS[test.system]
     return system.isolation_with(system.parse_tuning(None if test.tuning == RANDOM_TUNING else test.tuning))

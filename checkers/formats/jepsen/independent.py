@@ -22,7 +22,7 @@ from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, 
 Keyed = Literal["auto", "yes", "no"]
 SAMPLE_INVOCATIONS = 1000  # how many invocations decide whether values are keyed
 NO_ARGUMENT = frozenset({"read", "get", "dequeue", "pop", "acquire", "release", "drain", "peek", "size"})
-STEP_ACTIONS = frozenset({"r", "w", "read", "write", "append"})  # first elements of the steps of a transaction
+STEP_ACTIONS = frozenset({"r", "w", "read", "write", "append", "select", "insert"})  # how steps of a transaction begin
 TAKE_KEYS = frozenset({"assign", "subscribe", "debug-topic-partitions"})  # their argument is a list of keys
 KEYED_HINT = "use --keyed yes or --keyed no"
 

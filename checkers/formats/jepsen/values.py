@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.formats.batches import Batch, NumberedEvents
 from splitbrain.checkers.formats.jepsen.independent import is_transaction
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
+from splitbrain.checkers.models.predicate import has_predicates
 
 Unpack = Callable[[NumberedEvents], NumberedEvents]
 REGISTER_OPERATIONS = frozenset({"read", "write", "cas"})
@@ -21,7 +22,8 @@ def choose_unpacker(sample: Sequence[tuple[int, Event]], source: str) -> Unpack 
     """Return a function that unpacks the events of a file that begins with `sample`, or None if none is needed."""
     calls = [event for _, event in sample if event.type == "invoke" and event.process != NEMESIS]
     if any(call.f != "txn" for call in calls) and all(is_transaction(call.value) for call in calls):
-        return _rename_to_txn
+        # No Jepsen workload has other names for inserts and selects, so a custom model may rely on them.
+        return None if has_predicates(call.value for call in calls) else _rename_to_txn
     if not all(call.f in REGISTER_OPERATIONS for call in calls):
         return None
     replies = [(call, reply.value) for call, reply in _pair_replies(sample) if reply.value is not None]

@@ -340,9 +340,9 @@ from splitbrain.harness.clients.cas_objects import KEYED_TRANSITIONS, TRANSITION
 def transact(state, steps):
     results = []
     for action, key, value in steps:
-        if action != "r":
-            state[str(key)] = [*state.get(str(key), []), value] if action == "append" else value
-        results.append([action, key, state.get(str(key)) if action == "r" else value])
+        if action not in ("r", "select"):
+            state[str(key)] = [*state.get(str(key), []), value] if action != "w" else value
+        results.append([action, key, state.get(str(key)) if value is None else value])
     return results
 
 def perform(state, f, args):

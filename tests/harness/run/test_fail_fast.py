@@ -9,9 +9,9 @@ from msgspec import UNSET
 
 from splitbrain import Budget, History, Operation, simulate
 from splitbrain.harness.cli import call
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.queue import TotalQueue
 from splitbrain.harness.workloads.register import Register
 from support.quirky_system import run_json, write_adapter
@@ -19,7 +19,7 @@ from support.quirky_system import run_json, write_adapter
 RETRIED_TWICE = {"seed": 1, "mutant": "C4", "nemesis": "partition:leader", "interval": 2, "rate": 50, "nodes": 3}
 
 
-@pytest.mark.parametrize("workload", list(WORKLOADS))
+@pytest.mark.parametrize("workload", Raft.workloads)
 def test_a_correct_system_runs_to_the_end(workload):
     run = simulate(
         seed=2, nodes=3, workload=workload, nemesis="partition,kill", interval=2, time_limit=4, rate=30, fail_fast=True

@@ -9,9 +9,9 @@ import pytest
 
 from splitbrain import simulate
 from splitbrain.harness.cli import call
+from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.workloads import WORKLOADS
 from support.quirky_system import call_json, write_adapter
 
 CUT_LEADER = ["wait 200ms", "start partition on leader", "wait 2s", "stop partition", "start kill on previous"]
@@ -67,7 +67,7 @@ def test_the_first_failing_round_is_the_last():
     assert (run.verdict, len(run.results.rounds)) == ("invalid", 1)
 
 
-@pytest.mark.parametrize("workload", list(WORKLOADS))
+@pytest.mark.parametrize("workload", Raft.workloads)
 def test_every_workload_is_valid_in_rounds(workload):
     run = play(["wait 700ms", "start restart on follower"], workload=workload, time_limit=2)
     run.assert_valid()

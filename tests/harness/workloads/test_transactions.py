@@ -14,8 +14,9 @@ from splitbrain.harness.clients.base import Indefinite
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.workloads import is_served
-from splitbrain.harness.workloads.transactions import ListAppend, RwRegister
+from splitbrain.harness.workloads.transactions import ListAppend, Predicate, RwRegister
 from support import ROOT
+from support.transaction_notation import history
 
 SQLITE = ROOT / "examples/transactions/sqlite.py"
 SIM = "--env sim --nodes 3 --nemesis partition:leader-in-minority --interval 2 --time-limit 6 --rate 60"
@@ -120,6 +121,28 @@ def test_a_run_that_could_not_have_seen_a_loss_is_unknown(outcome, reason):
 
 def test_a_client_that_appends_need_not_know_how_to_write():
     assert not is_served(RwRegister, ["list-append"])
+    assert not is_served(Predicate, ["list-append", "rw-register"])
+
+
+@pytest.mark.parametrize(
+    ("rows", "level", "verdict"),
+    [("[2, 1]", "serializable", "valid"), ("[1]", "serializable", "unknown"), ("[1]", None, "invalid")],
+)
+def test_a_run_that_ends_without_an_acknowledged_row_does_not_pass(rows, level, verdict):
+    workload = Predicate()
+    workload.isolation = level
+    assert workload.check(history("insert x 1", "insert x 2", f"then select x {rows}"), Budget()).verdict == verdict
+
+
+@local
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("pg_ctlcluster"), reason="PostgreSQL is not installed")
+@pytest.mark.parametrize(("isolation", "code"), [("serializable", 0), ("repeatable-read", 1)])
+def test_postgresql_has_write_skew_on_predicates_unless_it_is_serializable(isolation, code, tmp_path):
+    options = "--system postgresql --workload predicate --env local --nodes 1 --nemesis none --time-limit 4"
+    checked(f"{options} --concurrency 10 --rate 500 --tuning isolation={isolation}", tmp_path / "run")
+    assert ("G2 (write skew)" in splitbrain(f"check {tmp_path}/run --isolation serializable", code)) == bool(code)
+    splitbrain(f"check {tmp_path}/run --isolation repeatable-read")
 
 
 def test_a_setting_that_is_no_level_must_be_translated():
