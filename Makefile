@@ -18,7 +18,7 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-release test-nightly lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-kernels lock wheel clean
+.PHONY: help setup test-setup demo test test-release test-nightly lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-watches fuzz-kernels lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
@@ -71,6 +71,9 @@ fuzz-isolation: test-setup ## compare verdicts on transactions with brute force,
 
 fuzz-promises: setup ## compare verdicts on reentrant locks, total queues, eventual consistency and logs with brute force
 	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_promises $(FUZZ_ARGS)
+
+fuzz-watches: setup ## compare verdicts on watches and scans with brute force
+	PYTHONPATH=tests $(VENV)/bin/python -m support.watch_oracle $(FUZZ_ARGS)
 
 fuzz-kernels: test-setup ## compare the compiled kernels with the same kernels as plain Python
 	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_kernels $(FUZZ_ARGS)

@@ -27,7 +27,7 @@ from splitbrain.checkers.linearizability.witness import replay
 from splitbrain.checkers.mistyped_replies import TypedCheck
 from splitbrain.checkers.models import Illegal, Model, ModelError, State
 from splitbrain.checkers.models.hooks import hooks_of
-from splitbrain.checkers.models.properties import EVENTUAL, choose_consistency, eventual, is_property_model
+from splitbrain.checkers.models.properties import EVENTUAL, choose_consistency, eventual, is_property_model, relax
 from splitbrain.checkers.models.replies.normalize import normalize_history
 from splitbrain.checkers.models.replies.types import ReplySurvey, ReplyTypes
 from splitbrain.checkers.models.validation import (
@@ -72,7 +72,8 @@ def check(
       they are always checked one at a time, starting with the key that has the fewest operations.
     - `isolation` is the level for `list-append`, `rw-register` and `predicate`; by default strict-serializable.
     - `consistency` is "linearizable" or "eventual". With "eventual", only the final reads of a set or a counter are
-      checked. "eventual" is the default for a set whose history has an operation named `broadcast`.
+      checked. "eventual" is the default for a set whose history has an operation named `broadcast`. For the model
+      `watch`, it may be "redelivers", "session-scans" or "redelivers,session-scans".
 
     `clock`, `meter` and `survey` are for the harness, and you can ignore them:
 
@@ -125,7 +126,7 @@ def _run_pipeline(
     if is_built_in(model.step):
         history = normalize_history(hooks.prepare(history), model)
     if is_property_model(model):
-        return _check_properties(history, model, engine, all_keys)
+        return _check_properties(history, relax(model, consistency), engine, all_keys)
     model = wrap_model(model)
     require_known_operations(history, model)
 

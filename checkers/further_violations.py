@@ -40,6 +40,8 @@ def find_all_violations(result: Result, meter: Meter, fault_times: Sequence[floa
     """
     first = result.violation
     assert first is not None, "the result has a violation"
+    if first.others is not None:
+        return Violations([first, *first.others], is_complete=True)
     if first.source is None:  # made by a user, not by `check`
         return Violations([first], is_complete=False)
     valid_keys = {part.key for part in result.keys if part.verdict is Verdict.VALID}

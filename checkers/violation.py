@@ -44,6 +44,7 @@ class Violation:
       first guess, so use `anomaly` to classify a violation. The checker determines `anomaly` in a later step, and does
       not always update `label` to match.
     - `source` holds the history and the model that were checked, so that a caller can search for further violations.
+    - `others` has one violation of each further kind in the history, or is None if the check did not look for them.
     """
 
     key: Key
@@ -58,6 +59,7 @@ class Violation:
     anomaly: AnomalyName | None = None
     label: AnomalyName | None = field(default=None, repr=False, compare=False)
     source: ViolationSource | None = field(default=None, repr=False, compare=False)
+    others: tuple["Violation", ...] | None = field(default=None, repr=False, compare=False)
 
     @property
     def rows(self) -> list[Operation]:

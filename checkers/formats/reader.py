@@ -189,7 +189,7 @@ def _add_batches(
 ) -> bool:
     """Translate and record the events. Return whether their values were [key value] pairs.
 
-    For a long list-append history, it gives the recording a table of texts and sets `fields.raw_values`.
+    For a long list-append or watch history, it gives the recording a table of texts and sets `fields.raw_values`.
     """
     source, keyed, is_split = recording.source, conventions.keyed, False
     if keyed != "no" and not (form == "jsonl" and is_native(conventions)):
@@ -221,6 +221,14 @@ def _add_batches(
         batches = independent.require_unkeyed_batches(batches, source)
         if conventions.nil_read == "value" and _is_long_list_append(sample):
             _store_values_as_text(recording, form, fields)
+    if (
+        form == "jsonl"
+        and is_native(conventions)
+        and not is_split
+        and conventions.empty is None
+        and _is_long_watch(sample)
+    ):
+        _store_values_as_text(recording, form, fields)
     if conventions.empty is not None:
         from splitbrain.checkers.formats.mapping.empty_marker import EmptyMarker
 
@@ -262,7 +270,7 @@ def _drop_nemesis(batch: Batch) -> Batch:
 
 
 def _store_values_as_text(recording: Recording, form: Format, fields: FieldMapper) -> None:
-    """Let the parser leave transactions undecoded, if the format allows that, and give the recording a table for it."""
+    """Let the parser leave values undecoded, if the format allows that, and give the recording a table for it."""
     if form == "jsonl":
         from splitbrain.checkers.history.columnar.lazy_tables import LazyJsonTable
 
@@ -276,6 +284,11 @@ def _store_values_as_text(recording: Recording, form: Format, fields: FieldMappe
 def _is_long_list_append(sample: Sequence[tuple[int, Event]]) -> bool:
     """Return whether a history that begins with `sample` should keep its values as text."""
     return len(sample) > independent.SAMPLE_INVOCATIONS and has_appends(event.value for _, event in sample)
+
+
+def _is_long_watch(sample: Sequence[tuple[int, Event]]) -> bool:
+    names = {event.f for _, event in sample}
+    return len(sample) > independent.SAMPLE_INVOCATIONS and not names.isdisjoint(("scan", "watch"))
 
 
 def _tee_batches(batches: Iterator[Batch], peeked: list[Batch]) -> Iterator[Batch]:

@@ -34,7 +34,7 @@ Column = Sequence[object]  # the value of a field in each operation
 MAX_FIELDS_FOR_ALL_SUBSETS = 4
 
 MODELS_WITHOUT_VALUES = ("mutex", "lock", "reentrant-lock", "fenced-lock")
-NOT_UPDATES = QUERIES | {"final-read", "poll", "assign", "subscribe", "crash"}
+NOT_UPDATES = QUERIES | {"final-read", "poll", "scan", "watch", "final-watch", "assign", "subscribe", "crash"}
 NO_VALUES = (
     "no operation has a value, so the file proves nothing; use --field value=NAME or --field result=NAME if they are "
     "in other fields"

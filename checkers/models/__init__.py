@@ -14,7 +14,16 @@ from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError
 from splitbrain.checkers.models.multi_register import multi_register
 from splitbrain.checkers.models.nondeterministic import nondeterministic
 from splitbrain.checkers.models.predicate import PREDICATE, predicate
-from splitbrain.checkers.models.properties import EVENTUAL, LINEARIZABLE, is_property_model, log, total_queue
+from splitbrain.checkers.models.properties import (
+    EVENTUAL,
+    LINEARIZABLE,
+    feed,
+    is_property_model,
+    log,
+    scan,
+    total_queue,
+    watch,
+)
 from splitbrain.checkers.models.queue import priority_queue, queue, stack, unordered_queue
 from splitbrain.checkers.models.register import (
     cas_argument,
@@ -42,6 +51,7 @@ __all__ = [
     "cas_argument",
     "cas_register",
     "counter",
+    "feed",
     "fenced_lock",
     "get",
     "guess",
@@ -62,12 +72,14 @@ __all__ = [
     "revision_register",
     "rw_register",
     "saw_mismatch",
+    "scan",
     "set_model",
     "stack",
     "total_queue",
     "unique_ids",
     "unordered_queue",
     "versioned_register",
+    "watch",
 ]
 
 MODELS: Mapping[str, Callable[[Any], Model]] = {
@@ -90,6 +102,9 @@ MODELS: Mapping[str, Callable[[Any], Model]] = {
     "priority-queue": priority_queue,
     "total-queue": total_queue,
     "log": log,
+    "watch": watch,
+    "scan": scan,
+    "feed": feed,
     "unique-ids": unique_ids,
     "bank": bank,
     "list-append": list_append,

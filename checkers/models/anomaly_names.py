@@ -20,6 +20,20 @@ class AnomalyName(StrEnum):
     CONFLICTING_OFFSETS = "conflicting offsets"
     SKIPPED_RECORD = "skipped record"
     G1C = "G1c"
+    LOST_EVENT = "lost event"
+    LOST_DELETE = "lost delete event"
+    REPEATED_EVENT = "repeated event"
+    REORDERED_EVENT = "reordered event"
+    INVENTED_EVENT = "invented event"
+    SPLIT_REVISION = "split revision"
+    EARLY_PROGRESS = "early progress"
+    PROGRESS_GOES_BACK = "progress goes back"
+    NEEDLESS_EXPIRY = "needless expiry"
+    STALLED_STREAM = "stalled stream"
+    STALE_SCAN = "stale scan"
+    TORN_SCAN = "torn scan"
+    REVISION_GOES_BACK = "revision goes back"
+    CONFLICTING_REVISIONS = "conflicting revisions"
 
 
 LABELS = {

@@ -19,7 +19,7 @@ from splitbrain.checkers.models.lock import parse_token
 from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.multi_register import are_pairs, is_transaction
 from splitbrain.checkers.models.predicate import PREDICATE, has_predicates
-from splitbrain.checkers.models.properties import BROADCAST, FINAL_READ, LOG, LOG_OPERATIONS
+from splitbrain.checkers.models.properties import BROADCAST, FINAL_READ, LOG, LOG_OPERATIONS, WATCH, WATCH_OPERATIONS
 from splitbrain.checkers.models.replies.normalize import DELETES, find_synonyms
 from splitbrain.checkers.models.schema import NULL, type_of
 from splitbrain.checkers.models.transactions import LIST_APPEND, has_appends
@@ -65,6 +65,8 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
         return "register"
     if "txn" in names and has_predicates(op.value or op.result for op in operations):
         return PREDICATE
+    if names <= WATCH_OPERATIONS and names - {"put", "delete"}:
+        return WATCH
     if synonyms := _choose_synonyms(names):
         renamed = [replace(op, f=synonyms.get(op.f, op.f)) for op in operations]
         return guess(renamed, counted=counted)

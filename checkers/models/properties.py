@@ -3,11 +3,12 @@
 They have no step. `checkers.properties` checks them directly.
 """
 
-from typing import NoReturn
+from dataclasses import dataclass, replace
+from typing import Literal, NoReturn
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.operation import Operation
-from splitbrain.checkers.models.hooks import hooks_of
+from splitbrain.checkers.models.hooks import Hooks, hooks_of
 from splitbrain.checkers.models.model import Model, ModelError, State
 
 TOTAL_QUEUE, LOG = "total-queue", "log"
@@ -16,6 +17,20 @@ EVENTUAL_DATATYPES = ("set", "counter")
 BROADCAST, FINAL_READ = "broadcast", "final-read"
 """Other names of a set's `add`, and of a `read` that was made when all replicas should have converged."""
 LOG_OPERATIONS = frozenset({"append", "poll", "send", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"})
+WATCH, SCAN, FEED = WATCH_MODELS = "watch", "scan", "feed"
+FINAL_WATCH = "final-watch"
+"""A `watch` by which the stream should have caught up with every acknowledged write."""
+WATCH_OPERATIONS = frozenset({"put", "put-many", "put_many", "delete", "scan", "watch", FINAL_WATCH})
+REDELIVERS, SESSION_SCANS = "redelivers", "session-scans"
+RELAXATIONS = REDELIVERS, SESSION_SCANS, f"{REDELIVERS},{SESSION_SCANS}"
+"""The weaker consistencies of a store with revisions."""
+WeakConsistency = Literal["eventual", "redelivers", "session-scans", "redelivers,session-scans"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class WatchModel(Model):
+    redelivers: bool = False
+    session_scans: bool = False
 
 
 def total_queue(initial: object = None) -> Model:
@@ -35,19 +50,47 @@ def log(initial: object = None) -> Model:
     return _build_model(LOG, initial, LOG_OPERATIONS)
 
 
+def watch(initial: object = None) -> Model:
+    """Return a store with revisions, in which `put`, `put-many`, `delete`, `scan` and `watch` must agree on one log.
+
+    Each key is a separate directory of names. docs/watches.md describes the operations.
+    """
+    _require_no_initial(WATCH, initial)
+    return WatchModel(WATCH, None, _refuse_watch_step, datatype=WATCH, operations=WATCH_OPERATIONS)
+
+
+def scan(initial: object = None) -> Model:
+    """Return the model `watch` without watches."""
+    return replace(watch(initial), name=SCAN, operations=WATCH_OPERATIONS - {"watch", FINAL_WATCH})
+
+
+def feed(initial: object = None) -> Model:
+    """Return the model `watch` without scans."""
+    return replace(watch(initial), name=FEED, operations=WATCH_OPERATIONS - {"scan"})
+
+
 def choose_consistency(history: History, model: Model, requested: str | None) -> str | None:
     """Return the consistency to check, or None for the model's own. Raises ModelError if it cannot be checked."""
     hooks = hooks_of(model)
     if requested is None:
         names = hooks.implies_eventual
         return EVENTUAL if names and any(op.f in names for op in history.columns.examples) else None
-    if requested not in CONSISTENCIES:
-        raise ModelError(f"no consistency named {requested!r}; expected one of {', '.join(CONSISTENCIES)}")
+    if requested not in (known := (*CONSISTENCIES, *RELAXATIONS)):
+        raise ModelError(f"no consistency named {requested!r}; expected one of {', '.join(known)}")
+    if requested in RELAXATIONS and isinstance(model, WatchModel):
+        return requested
     is_weaker = is_property_model(model) or hooks.claim or hooks.has_isolation_levels(model)
-    if is_weaker or (requested == EVENTUAL and not hooks.eventual):
-        advice = "omit it, or use the model set or counter"
+    if is_weaker or requested in RELAXATIONS or (requested == EVENTUAL and not hooks.eventual):
+        advice = f"omit it, or use the model {WATCH if requested in RELAXATIONS else 'set or counter'}"
         raise ModelError(f"{history.source}: --consistency {requested} is not for the model {model.name}; {advice}")
     return requested
+
+
+def relax(model: Model, consistency: str | None) -> Model:
+    """Return the model with the RELAXATIONS that `consistency` names, if any."""
+    if consistency is None or not isinstance(model, WatchModel):
+        return model
+    return replace(model, redelivers=REDELIVERS in consistency, session_scans=SESSION_SCANS in consistency)
 
 
 def eventual(model: Model) -> Model:
@@ -57,15 +100,26 @@ def eventual(model: Model) -> Model:
 
 
 def _build_model(name: str, initial: object, operations: frozenset[str]) -> Model:
+    _require_no_initial(name, initial)
+    return Model(name, None, _refuse_step, datatype=name, operations=operations)
+
+
+def _require_no_initial(name: str, initial: object) -> None:
     if initial is not None:
         raise ModelError(f"model {name} takes no initial value; begin the history with operations that add the values")
-    return Model(name, None, _refuse_step, datatype=name, operations=operations)
 
 
 def _refuse_step(state: State, operation: Operation) -> NoReturn:
     raise ModelError("this model is no sequential specification, so it has no step")
 
 
+def _refuse_watch_step(state: State, operation: Operation) -> NoReturn:
+    _refuse_step(state, operation)
+
+
+Hooks(normalize=lambda history, _: history).attach_to(_refuse_watch_step)  # its checker parses the replies itself
+
+
 def is_property_model(model: Model) -> bool:
     """Return whether the model is one of this module, even if a user has renamed it."""
-    return model.step is _refuse_step
+    return model.step in (_refuse_step, _refuse_watch_step)

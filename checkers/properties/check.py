@@ -1,6 +1,7 @@
 """Run the checker of a model's properties, and turn what it finds into a result."""
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import PurePath
 from typing import NamedTuple
@@ -11,6 +12,7 @@ from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.properties import eventual, log, total_queue
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
+from splitbrain.checkers.properties.watch import check as watch
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
 
@@ -18,10 +20,11 @@ ENGINE, WHY = "properties", "the model requires no linearization"
 
 
 class _Checker(NamedTuple):
-    """`find` yields at most one finding for each key. If it yields none, `claim` holds."""
+    """If `find` yields no finding, `claim` holds. It stops at a key's first violation, unless it `finds_all` kinds."""
 
     find: Callable[[History, Model], Iterator[Finding | Caveat]]
     claim: str
+    finds_all: bool = False
 
 
 _CHECKERS = {
@@ -34,6 +37,7 @@ _CHECKERS = {
         "every acknowledged record was polled, no offsets conflict, and no process saw a record duplicated, skipped or "
         "out of order; the order of appends by different processes was not checked",
     ),
+    "watch": _Checker(watch.find_violations, "all replies agree on one log of revisions", finds_all=True),
     "eventual-set": _Checker(
         eventual.find_set_violations,
         "the final reads have every acknowledged element; earlier reads were not checked",
@@ -55,7 +59,7 @@ class PropertyViolation(Violation):
 
 
 def check_properties(history: History, model: Model, all_keys: bool) -> Result:
-    """Return the result for a model of `properties`. Stops at the first invalid key unless `all_keys`.
+    """Return the result for a model of `properties`. May stop at the first invalid key unless `all_keys`.
 
     Raises ModelError for a malformed operation, and BudgetExceededError.
     """
@@ -71,10 +75,13 @@ def check_properties(history: History, model: Model, all_keys: bool) -> Result:
             undecided.append(finding)
         else:
             contradictions.append(finding)
-            if not all_keys:
+            if not (all_keys or checker.finds_all):
                 break
     if contradictions:
-        violation, count = _build_violation(contradictions[0], history, model), len(contradictions)
+        kinds = {contradiction.anomaly: contradiction for contradiction in reversed(contradictions)}
+        first, *others = (_build_violation(c, history, model) for c in contradictions if kinds[c.anomaly] is c)
+        violation = replace(first, others=tuple(others) if checker.finds_all else None)
+        count = len({contradiction.key for contradiction in contradictions})
         reason = violation.statement + (f" {count} keys are invalid." if count > 1 else "")
         return result(verdict=Verdict.INVALID, reason=reason, violation=violation, key=violation.key)
     if not any(op.status == "ok" for op in history.columns.examples):

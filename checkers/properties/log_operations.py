@@ -5,23 +5,19 @@ of Jepsen's and Maelstrom's `kafka` workloads, the value is a list of steps: [se
 [send key [offset value]], and [poll], which returns as [poll {key [[offset value] ...]}].
 """
 
-from array import array
-from collections.abc import Iterator, Sequence
-from itertools import count, repeat
+from collections.abc import Sequence
 from typing import Any, cast
 
 from msgspec import Struct
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, History, Key
-from splitbrain.checkers.history.columnar.arrays import gather
-from splitbrain.checkers.history.columnar.codes import NONE_CODE
-from splitbrain.checkers.history.columnar.lazy_tables import UnfrozenTable
-from splitbrain.checkers.history.columnar.operations import RecordedOperations, iter_outlines
+from splitbrain.checkers.history.columnar.operations import iter_outlines
 from splitbrain.checkers.history.log_steps import KEYS, SEEK, WITH_STEPS
 from splitbrain.checkers.history.operation import Operation, Process, Status
 from splitbrain.checkers.history.values import PLAIN, Map, Word, as_integer, freeze
 from splitbrain.checkers.models import ModelError
+from splitbrain.checkers.properties.rows import Row, list_rows
 
 Records = Sequence[tuple[int, object]]
 _LISTS, _MAPS = (tuple, list), (Map, dict)
@@ -32,20 +28,6 @@ _PLAIN_FORM = "append returns an integer offset, and poll takes an offset and re
 _STEPS_FORM = (
     "steps are [send key value], which returns [offset value], and [poll], which returns {key [[offset value]]}"
 )
-
-
-class _Row(Struct, gc=False):
-    """An operation, perhaps with unfrozen lists, and its index. If info, its `result` is what it `reported`."""
-
-    index: int
-    call: int
-    end: int
-    process: Process
-    f: str
-    status: Status
-    key: Key
-    value: Any
-    result: Any
 
 
 class Append(Struct, gc=False):
@@ -108,7 +90,7 @@ class Logs:
         self._unanswered: dict[object, int] = {}  # by the name of a log; under _ANY_LOG if the keys are unknown
         self._subscribers: set[Process] = set()
         self._has_offsets = has_offsets
-        for op in _list_rows(history):
+        for op in list_rows(history):
             try:
                 self._add(op)
             except (LookupError, TypeError, ValueError):
@@ -118,7 +100,7 @@ class Logs:
         for name, log in self.by_key.items():
             log.first_unanswered_poll = min(self._unanswered.get(name, NEVER), self._unanswered.get(_ANY_LOG, NEVER))
 
-    def _add(self, op: _Row) -> None:
+    def _add(self, op: Row) -> None:
         """Add an operation. Raises LookupError, TypeError or ValueError if it is malformed."""
         f, status, process = op.f, op.status, op.process
         if status == "info":
@@ -144,7 +126,7 @@ class Logs:
                 self._subscribers.add(process)
                 self.has_subscribers = True
 
-    def _assign(self, op: _Row) -> None:
+    def _assign(self, op: Row) -> None:
         """Seek to the beginning, or keep the positions of the keys that stay assigned, as Maelstrom's client does."""
         request = next((value for value in (op.value, op.result) if type(value) in _MAPS and SEEK in value), None)
         keys, seeks = (op.value, False) if request is None else (request[KEYS], request[SEEK])
@@ -162,7 +144,7 @@ class Logs:
         for poll in kept.values() if seeks is None else ():
             poll.may_be_rewound = self.has_unknown_seeks = True
 
-    def _add_steps(self, op: _Row) -> None:
+    def _add_steps(self, op: Row) -> None:
         steps, sends, polls = op.value, 0, 0
         replies = op.result if op.status == "ok" else _pad_replies(steps, op.result)
         if op.key is not None or len(steps) != len(replies):
@@ -187,7 +169,7 @@ class Logs:
         if polls and op.status != "ok":
             self._lose_position(op, self._assigned.get(op.process))
 
-    def _add_poll_step(self, op: _Row, reply: Sequence[Any]) -> None:
+    def _add_poll_step(self, op: Row, reply: Sequence[Any]) -> None:
         if len(reply) == 1:
             self._lose_position(op, self._assigned.get(op.process))
             if op.status == "ok":
@@ -198,14 +180,14 @@ class Logs:
             for key in polled:
                 self._add_poll(op, key, polled[key], None)
 
-    def _add_append(self, op: _Row, key: Key, value: object, offset: object) -> None:
+    def _add_append(self, op: Row, key: Key, value: object, offset: object) -> None:
         if offset is not None and type(offset) is not int:
             offset = _parse_offset(offset)
         frozen = value if type(value) in PLAIN else freeze(value)
         append = Append(op.index, op.call, op.end, op.process, op.status, frozen, offset)
         self._find_log(key).appends.append(append)
 
-    def _add_poll(self, op: _Row, key: Key, records: Records, start: int | None) -> None:
+    def _add_poll(self, op: Row, key: Key, records: Records, start: int | None) -> None:
         """Add a poll. Unless it has a `start`, it continues the previous one of its process."""
         if type(records) not in _LISTS:
             raise TypeError("no list of records")
@@ -226,7 +208,7 @@ class Logs:
         if records:
             self._find_log(key).polls.append(poll)
 
-    def _lose_position(self, op: _Row, names: Sequence[object] | None) -> None:
+    def _lose_position(self, op: Row, names: Sequence[object] | None) -> None:
         """Record that a poll may have consumed records of these logs, or of any if that is unknown."""
         self._last_polls.pop(op.process, None)
         for name in (_ANY_LOG,) if names is None else names:
@@ -274,28 +256,3 @@ def appends_return_offsets(history: History) -> bool | None:
                 return True
             are_integers = are_integers and type(op.result) is int
     return None if are_integers else False
-
-
-def _list_rows(history: History) -> Iterator[_Row]:
-    """Yield a row for each operation, without building the operations of a long history."""
-    operations = history.operations
-    if not isinstance(operations, RecordedOperations):
-        return (
-            _Row(index, op.call_rank, op.return_rank, op.process, op.f, op.status, op.key, op.value, _get_reply(op))
-            for index, op in enumerate(history)
-        )
-    r, calls, ends, (examples, shape) = operations.recording, operations.calls, operations.ends, operations.shapes
-    decode = r.table.parsed_values if isinstance(r.table, UnfrozenTable) else r.table.values
-    columns = (
-        map([*r.processes].__getitem__, gather(r.process, calls)),
-        map([op.f for op in examples].__getitem__, shape),
-        map([op.status for op in examples].__getitem__, shape),
-        map(r.key_values.__getitem__, gather(r.key, calls)) if r.key else repeat(None),
-        decode(gather(r.value, calls)),
-        decode(gather(r.value + array("q", [NONE_CODE]), ends)),  # an end of -1 is a missing completion
-    )
-    return interruptible(map(_Row, count(), calls, ends, *columns))
-
-
-def _get_reply(op: Operation) -> object:
-    return op.reported if op.status == "info" else op.result

@@ -8,11 +8,12 @@ Nearly every value of a log history is a new nested list. Freezing and interning
 
 import json
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from typing import Any
 
 from msgspec import Raw, UnsetType
+from msgspec.json import decode
 
 from splitbrain.checkers.history.columnar.codes import INTERNED, KIND, KIND_BITS
 from splitbrain.checkers.history.columnar.values import Code, ValueTable
@@ -70,6 +71,16 @@ class LazyJsonTable(ValueTable):
             problem = error if isinstance(error, ValueError) else too_deep_message(self.limits)
             beginning = text[:60].decode(errors="replace")
             raise HistoryError(f"{self._source}: the value that begins with {beginning!r}: {problem}") from None
+
+    def parsed_values(self, codes: Iterable[Code]) -> Iterator[object]:
+        """Yield the values with their lists and maps unfrozen. Raises HistoryError as `value` does."""
+        text, starts = self.text, self.starts
+        for code in codes:
+            number = code >> KIND_BITS
+            try:
+                yield decode(text[starts[number] : starts[number + 1]]) if code & KIND == RAW_JSON else self.value(code)
+            except (ValueError, RecursionError):
+                yield self.value(code)
 
     @property
     def size(self) -> int:
