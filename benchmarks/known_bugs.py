@@ -1,4 +1,4 @@
-"""How long one command takes to find eighteen known bugs in real databases, without being told where they are.
+"""How long one command takes to find nineteen known bugs in real databases, without being told where they are.
 
     python benchmarks/known_bugs.py [--system mysql --system nats] [--nemesis all] [--minutes 15] [--jobs 2]
                                     [--first-seed 1] [--cache DIR] [--store DIR] [--json]
@@ -150,6 +150,12 @@ def is_first_commit_loss(run: Run, violation: Violation) -> bool:
     return violation["rule"] in LOSSES and is_log_loss and not has_errors
 
 
+def is_compacted_delete(run: Run, violation: Violation) -> bool:
+    """Return whether a stream lacks a delete at exactly the revision of a compaction."""
+    revisions = [op.get("result") for op in violation.get("window", ()) if op["f"] == "delete"]
+    return violation["rule"] == "lost delete event" and any(run.has_logged(rf"compact {at}\b") for at in revisions)
+
+
 @dataclass(frozen=True)
 class Bug:
     """A bug shows either as a violation in the history, or as a node that fails and whose `log` matches a pattern."""
@@ -200,6 +206,7 @@ BUGS = {
         Bug(16, "the first commit is not synced (#8172)", is_first_commit_loss),
         Bug(17, "an early power failure empties the database (#8103)", is_first_start_loss),
         Bug(18, "no start with an empty node-id (#3489)", log=r"uuid string is wrong length"),
+        Bug(19, "a watch misses the delete at a compaction (#18089)", is_compacted_delete),
     )
 }
 
@@ -227,6 +234,7 @@ TARGETS = {
     "nats": Target("nats", "2.9.10", ["nats-server", "--version"], 3, "cas-register,register", pick(4, 5)),
     "zookeeper": Target("zookeeper", "3.8.0", ["dpkg-query", "-W", "zookeeper"], 3, "cas-register", pick(6, 7, 8)),
     "etcd-3.4.23": Target("etcd", "3.4.23", ["etcd", "--version"], 1, "cas-register", pick(9, 10)),
+    "etcd-watch": Target("etcd", "3.4.23", ["etcd", "--version"], 3, "watch", pick(19)),
     "pysyncobj": Target(PYSYNCOBJ, "0.3.17", probe_python("pysyncobj"), 3, "register", pick(11, 12)),
     "beanstalkd": Target(
         BEANSTALK, "1.12", ["beanstalkd", "-v"], 1, "at-least-once-queue", pick(13, 14), "apt:beanstalkd"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Collection, Mapping
 from random import Random
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from splitbrain.checkers.models.properties import EVENTUAL
+from splitbrain.checkers.models.properties import EVENTUAL, REDELIVERS, SESSION_SCANS, WeakConsistency
 from splitbrain.harness import options
 from splitbrain.harness.clients.cas_objects import TRANSITIONS
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS, parse_node_names
@@ -82,7 +82,6 @@ def define(
     offered = ask_client(system, values, say)
     workload = select_workload(system, test_options.workload, offered)
     knows_leadership = declares(system, "has_leader") or declares(system, "status")
-    is_eventual = system.promised_consistency == EVENTUAL and WORKLOADS.find(workload).can_be_eventual
     test = Test(
         environment=test_options.env,
         nodes=nodes,
@@ -98,7 +97,7 @@ def define(
         concurrency=parse_concurrency(str(test_options.concurrency), len(nodes)),
         seed=seed,
         writers=MIN_WRITERS,
-        consistency="eventual" if is_eventual else UNSET,
+        consistency=_select_consistency(system, workload),
         client_reports_leader=("status" in (offered or ()) and not knows_leadership) or UNSET,
         **{name: values[name] for name in Settings.__struct_fields__},
         **{name: values[name] for name in options.OPTIONAL_SETTINGS if not options.is_omitted(name, values[name])},
@@ -143,6 +142,18 @@ def select_workload(system: type[System], named: str | None, offered: Collection
         hint = "`splitbrain workloads` lists the others"
         raise UsageError(f"the client offers {short(', '.join(sorted(offered)) or 'nothing')}, but {needs}; {hint}")
     return possible or names[0]
+
+
+def _select_consistency(system: type[System], workload: str) -> WeakConsistency | UnsetType:
+    """Return the weaker promises that the system declares and the workload can check. Raises `UsageError`."""
+    can_check = WORKLOADS.find(workload).can_check
+    if system.promised_consistency == EVENTUAL and can_check(EVENTUAL):
+        return "eventual"
+    declared = {REDELIVERS: system.redelivers, SESSION_SCANS: system.session_scans}
+    names = [name for name, value in declared.items() if value and can_check(name)]
+    if wrong := [name for name in names if declared[name] is not True]:
+        raise UsageError(f"--system {system.name}: {wrong[0].replace('-', '_')} must be True or False")
+    return cast(WeakConsistency, ",".join(names)) if names else UNSET
 
 
 def _adopt_recorded_tuning(test: Test, schedule: Schedule) -> Test:

@@ -6,7 +6,7 @@ import os
 import shlex
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
@@ -103,6 +103,12 @@ class Client(Protocol):
 
     def close(self) -> None:
         """Close at once; safe to call twice."""
+
+
+@runtime_checkable
+class HasOptionalMethods(Protocol):
+    async def has_method(self, name: str) -> bool:
+        """Return whether the open client offers the operation."""
 
 
 class ClientCommand(msgspec.Struct, frozen=True):

@@ -150,6 +150,9 @@ class PooledClient:
         if not self.is_open:
             self._process = await self._pool.start_process(self._plan(), self._node, is_node_up)
 
+    async def has_method(self, name: str) -> bool:
+        return self._process is not None and name in self._process.operations
+
     async def call(self, operation: str, *arguments: object) -> object:
         async with self._lock:
             if not self.is_open:

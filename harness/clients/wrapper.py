@@ -143,6 +143,9 @@ class UserClient:
             raise Definite(_describe_error(error)) from error
         self._client = client
 
+    async def has_method(self, name: str) -> bool:
+        return getattr(self._client, name, None) is not None
+
     async def call(self, operation: str, *arguments: object) -> object:
         """Return the result of the user's method. The client is opened if needed, and closed on `Indefinite`.
 

@@ -9,7 +9,7 @@ from itertools import cycle, filterfalse, takewhile
 import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
-from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
 from splitbrain.harness.checks.coverage import find_last_error
 from splitbrain.harness.checks.exits import ExitPolicy
 from splitbrain.harness.checks.observations import RunObservations
@@ -18,14 +18,15 @@ from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.escape import short
-from splitbrain.harness.generator import After, EachProcess, Generator, Template, clients, operations
+from splitbrain.harness.generator import After, EachProcess, Generator, Template, Until, clients, operations
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
+from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run.driver import Driver, Worker
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.test import Test
-from splitbrain.harness.workloads.base import Workload
+from splitbrain.harness.workloads.base import CatchesUp, Workload
 from splitbrain.harness.workloads.pace import Pace
 
 _MIN_RETRY_INTERVAL_S = 0.1
@@ -124,10 +125,25 @@ class FinalReads(msgspec.Struct, frozen=True):
         if observations.unserved or observations.unrecovered:
             reason = "all clients belong to damaged nodes, which may refuse to work; use --concurrency 1n or more"
             cluster.ledger.doubt_recovery(reason if stranded else self._describe_client_failure(), began_ns)
-        elif self.test.consistency:
+        elif self.test.consistency == EVENTUAL:
             reads = EachProcess(operations(Template(FINAL_READ, key) for key in self._list_keys()))
             await self.driver.drive(clients(After(cluster.system.convergence_s, reads)))
+        else:
+            await self.catch_up(self.test.recovery_limit_s, exit_count)
         return await self._poll_exits(exit_count)
+
+    async def catch_up(self, limit_s: float, exit_count: int) -> None:
+        """Let reads that may lag catch up, while the system has no excuse: no fault is active, and no node exits."""
+        workload, cluster = self.workload, self.cluster
+        if not isinstance(workload, CatchesUp) or any(f.undo_error for f in recorded_faults(self.recorder.events())):
+            return
+
+        def has_exit() -> bool:
+            return any(node_exit.node in required for node_exit in cluster.exits.seen[exit_count:])
+
+        required, present = cluster.list_required(), self._list_client_nodes().difference(cluster.damaged.absent)
+        generator = workload.catch_up_generator(self._build_pace(), limit_s)
+        await self.driver.drive(Until(has_exit, self._restrict(generator, present)))
 
     async def request_all_keys(self, deadline_ns: int) -> Sequence[Key]:
         """Run the final operations on every key, until the deadline or a node's exit. Return the unserved keys."""
@@ -138,7 +154,7 @@ class FinalReads(msgspec.Struct, frozen=True):
         # An excused node need not answer. But every other attempt has all clients, which a custom workload may need.
         choices = cycle([working, None] if working and working != self._list_client_nodes() else [None])
         while unserved:
-            began_ns, generator = self._now_ns(), workload.final_generator(unserved, self.pace)
+            began_ns, generator = self._now_ns(), workload.final_generator(unserved, self._build_pace())
             await self.driver.drive(self._restrict(generator, nodes) if (nodes := next(choices)) else generator)
             unserved = workload.unserved(keys, recorder.events(first_index))
             if self._now_ns() >= deadline_ns or (unserved and await self._poll_exits(exit_count)):
@@ -164,7 +180,7 @@ class FinalReads(msgspec.Struct, frozen=True):
         while True:
             began_ns = self._now_ns()
             for node in [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]:
-                await self.driver.drive(self._restrict(self.workload.final_generator(keys, self.pace), [node]))
+                await self.driver.drive(self._restrict(self.workload.final_generator(keys, self._build_pace()), [node]))
             silent = [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]
             failed = [event for event in self.recorder.events(first_index) if event.f in shared]
             asked = {self._find_node(event.process) for event in failed}
@@ -233,6 +249,9 @@ class FinalReads(msgspec.Struct, frozen=True):
         if (pool := self.cluster.system.client_process_pool) is None or pool.last_failure is None:
             return None
         return f"the client {pool.last_failure}, but it should have replied, with `info` if the node did not"
+
+    def _build_pace(self) -> Pace:
+        return msgspec.structs.replace(self.pace, events=self.recorder.peek(self.first_event))
 
     def _list_keys(self) -> list[Key]:
         return self.workload.keys(self.recorder.events(self.first_event))

@@ -126,6 +126,7 @@ class Session:
         self.recorder = recorder
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
         self._version = SystemVersion(test.system, system)
+        not_run = "the run did not get that far" if environment.policy.runs_custom_checks else "it needs real nodes"
         self.observations = RunObservations(
             exit_policy=ExitPolicy.from_system(system),
             traces=directory.path if system.has_raft_traces else None,
@@ -134,10 +135,7 @@ class Session:
             offered=type(environment).capabilities,
             downtime=self.cluster.ledger.downtime,
             excuses=self.cluster.ledger.excuses,
-            custom_checks={
-                check.name: build_unknown_row(check.name, "the run did not get that far")
-                for check in list_checks(system)
-            },
+            custom_checks={check.name: build_unknown_row(check.name, not_run) for check in list_checks(system)},
         )
         self.leftovers: str | None = None
         """If teardown was incomplete, a hint on how to remove what it left behind."""

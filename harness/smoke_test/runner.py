@@ -172,7 +172,9 @@ class SmokeTest(Session):
         timeout_s = self.test.operation_timeout_s
         added_s = _SLOW_CALLS_PER_CLIENT * max(timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
         await driver.drive(TimeLimit(min(_COMPETE_S + added_s, _MAX_COMPETE_S), self._workload.generator(pace)))
-        await self._create_final_reads(driver).request_all_keys(self._deadline_ns(_FINAL_ATTEMPTS * timeout_s))
+        final_reads = self._create_final_reads(driver)
+        if not await final_reads.request_all_keys(self._deadline_ns(_FINAL_ATTEMPTS * timeout_s)):
+            await final_reads.catch_up(self.test.recovery_limit_s, len(self.cluster.exits.seen))
         for worker in workers:
             worker.close()
         return self.recorder.events()

@@ -17,6 +17,7 @@ from splitbrain.checkers import formats
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.models import TRANSACTION_MODELS
+from splitbrain.checkers.models.properties import WeakConsistency
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.exercised import PointRow, Request
@@ -204,7 +205,7 @@ class SavedTest(msgspec.Struct, frozen=True):
     workload: str = ""
     mutant: str | None = None
     tuning: str | None = None
-    consistency: Literal["eventual"] | None = None
+    consistency: WeakConsistency | None = None
     hosts: str | None = None
     declare(vars(), {name: _SETTING_FIELDS[name] for name in SENSITIVE_SETTINGS})
     nodes: object = None

@@ -29,6 +29,9 @@ WORKLOADS: OpenRegistry[Workload] = OpenRegistry(
         "list-append": "splitbrain.harness.workloads.transactions:ListAppend",
         "rw-register": "splitbrain.harness.workloads.transactions:RwRegister",
         "predicate": "splitbrain.harness.workloads.transactions:Predicate",
+        "watch": "splitbrain.harness.workloads.watch:Watch",
+        "scan": "splitbrain.harness.workloads.watch:Scan",
+        "feed": "splitbrain.harness.workloads.watch:Feed",
     },
 )
 

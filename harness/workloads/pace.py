@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 
+from splitbrain.checkers.history import Event
 from splitbrain.harness.generator import Generator, Limit, PerKey, Stagger, clients
 
 OPERATIONS_PER_KEY = 200
@@ -31,6 +32,8 @@ class Pace(msgspec.Struct, frozen=True):
     rate: float
     first_key: int = 0
     writers: int = MIN_WRITERS
+    events: Sequence[Event] = ()
+    """In the final phase, the history so far since the first use of its keys, including the events of the nemesis."""
 
     @property
     def gap_s(self) -> float:

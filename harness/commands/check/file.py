@@ -15,9 +15,8 @@ from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.inference.ambiguity import check_and_confirm, warn_of_missing_updates
 from splitbrain.checkers.inference.check import AUTO, ModelCheck, ModelResult
-from splitbrain.checkers.models import claims_linearizability
-from splitbrain.checkers.models.properties import EVENTUAL, EVENTUAL_DATATYPES, is_property_model
-from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER
+from splitbrain.checkers.models import TRANSACTION_MODELS, claims_linearizability
+from splitbrain.checkers.models.properties import EVENTUAL, EVENTUAL_DATATYPES, WATCH_MODELS, is_property_model
 from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.check.result import FileResult, LinearizedOperation, ListedFailure, UnfinishedOperation
 from splitbrain.harness.errors import UsageError
@@ -163,6 +162,9 @@ def describe_outcome(
         consistency=outcome.consistency,
         linearization=tuple(_list_linearization(outcome)) if flags.linearization else None,
     )
+    if result.violation and (others := result.violation.others):
+        listed = (ListedFailure(str(other.anomaly), other.statement, other.table()) for other in others)
+        described = replace(described, failures=tuple(listed))
     if result.failures:
         described = _add_failures(described, result)
     return replace(described, text="\n".join(_list_lines(described, result, flags.all_keys)))
@@ -175,6 +177,7 @@ def _add_failures(described: FileResult, result: Result) -> FileResult:
     failures, is_complete = convert_failures(result.failures)
     listed = tuple(ListedFailure(failure.violation.rule, failure.reason, failure.detail) for failure in failures)
     notes = described.notes | ({} if is_complete else {"failures": f"only the first {len(listed)} rules are shown"})
+    listed = (*described.failures, *listed)
     return replace(described, failures=listed, notes=notes, reason=short(result.reason, MAX_REASON_LENGTH))
 
 
@@ -237,7 +240,7 @@ def counts_versions(directory: Path) -> bool:
 
 def _read_recorded_isolation(path: Path, model: str) -> str | None:
     """Return the isolation level at which a recorded run was checked, or None if the path is no run of transactions."""
-    if not path.is_dir() or model not in ("auto", LIST_APPEND, RW_REGISTER):
+    if not path.is_dir() or model not in ("auto", *TRANSACTION_MODELS):
         return None
     from splitbrain.harness.stored_runs.run import read_isolation_level
 
@@ -246,7 +249,7 @@ def _read_recorded_isolation(path: Path, model: str) -> str | None:
 
 def _read_recorded_consistency(path: Path, model: str) -> str | None:
     """Return the consistency that the adapter of a recorded run declared, or None if it does not apply."""
-    if not path.is_dir() or model not in ("auto", *EVENTUAL_DATATYPES):
+    if not path.is_dir() or model not in ("auto", *EVENTUAL_DATATYPES, *WATCH_MODELS):
         return None
     from splitbrain.harness.stored_runs.run import read_test
 
@@ -273,6 +276,6 @@ def _load_recorded_workload(
         return None
     workload = WORKLOADS[name]()
     workload.isolation, workload.consistency = isolation, consistency
-    if consistency is not None and not (consistency == EVENTUAL and workload.can_be_eventual):
+    if consistency is not None and not workload.can_check(consistency):
         return None
     return workload if isolation is None or workload.has_transactions else None

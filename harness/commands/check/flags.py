@@ -21,7 +21,7 @@ from splitbrain.checkers.inference.check import AUTO
 from splitbrain.checkers.inference.initial import InitialValue, parse_initial_value
 from splitbrain.checkers.inference.updates import MEANINGS
 from splitbrain.checkers.linearizability.dispatch import ENGINES
-from splitbrain.checkers.models.properties import CONSISTENCIES
+from splitbrain.checkers.models.properties import CONSISTENCIES, RELAXATIONS
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.errors import UsageError
 
@@ -42,7 +42,10 @@ class CheckFlags:
     ] = None
     consistency: Annotated[
         str | None,
-        Flag(help="linearizable or eventual. With eventual, only the final reads of sets and counters are checked."),
+        Flag(
+            help="linearizable or eventual. With eventual, only the final reads of sets and counters are checked. "
+            "For watches: redelivers, session-scans, or both with a comma."
+        ),
     ] = None
     negative_balances: Annotated[bool, Flag(help="Let the accounts of a bank be overdrawn.")] = False
     form: Annotated[str, Flag("--format", "jsonl, json, csv, edn, history-txt or jepsen-log; auto detects it.")] = AUTO
@@ -158,7 +161,9 @@ def parse_flags(flags: CheckFlags) -> CheckOptions:
         flags = dataclasses.replace(flags, isolation=flags.isolation.removeprefix(":"))
     _require_level(flags.isolation)
     if flags.consistency is not None:
-        require_choice("--consistency", flags.consistency, *CONSISTENCIES)
+        consistency = ",".join(sorted(flags.consistency.replace("_", "-").split(",")))
+        require_choice("--consistency", consistency, *CONSISTENCIES, *RELAXATIONS)
+        flags = dataclasses.replace(flags, consistency=consistency)
     if flags.graph is not None and (flags.graph.is_dir() or not flags.graph.parent.is_dir()):
         raise UsageError(f"--graph {flags.graph}: expected a file in an existing directory")
     results = _parse_pairs("--result", flags.results, "NAME=MEANING")

@@ -37,7 +37,7 @@ class LinearizedOperation(Struct, frozen=True):
 
 
 class ListedFailure(Struct, frozen=True):
-    """A failure that a custom check listed, with its text bounded and escaped."""
+    """A further kind of violation, or a failure that a custom check listed, with its text bounded and escaped."""
 
     rule: str
     reason: str

@@ -10,7 +10,7 @@ from splitbrain.checkers import Budget, ModelError, Result, Verdict
 from splitbrain.checkers.formats import LoadedHistory
 from splitbrain.checkers.inference.ambiguity import NONE_COMPLETED
 from splitbrain.checkers.inference.check import ModelResult
-from splitbrain.checkers.models.properties import EVENTUAL
+from splitbrain.checkers.models.properties import EVENTUAL, LINEARIZABLE, RELAXATIONS
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.history import require_result
 from splitbrain.harness.checks.outcome import crashed_check
@@ -73,9 +73,9 @@ def _build_workload(name: str, path: Path, options: CheckOptions) -> Workload:
         raise UsageError(f"--consistency: {name} has transactions; use --isolation instead")
     workload.isolation = flags.isolation or workload.isolation
     if flags.consistency:
-        workload.consistency = EVENTUAL if flags.consistency == EVENTUAL else None
-    if workload.consistency == EVENTUAL and not workload.can_be_eventual:
-        raise UsageError(f"--workload {name}: cannot check eventual consistency; use --consistency linearizable")
+        workload.consistency = None if flags.consistency == LINEARIZABLE else flags.consistency
+    if workload.consistency in (EVENTUAL, *RELAXATIONS) and not workload.can_check(weaker := workload.consistency):
+        raise UsageError(f"--workload {name}: cannot check the consistency {weaker}; use --consistency linearizable")
     return workload
 
 

@@ -223,6 +223,8 @@ class BugReport:
             return None
         workload = WORKLOADS.find(self._test.workload)
         name = next((name for name in workload.reads if name in workload.operation_names()), op.f)
+        if name == "watch":  # it needs more than a key
+            return None
         if name not in workload.operation_names() or (name not in workload.reads and op.value is not None):
             return None
         return Read(workload.methods.get(name, name.replace("-", "_")), op.key, drains=name not in workload.reads)

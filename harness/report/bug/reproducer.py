@@ -115,7 +115,11 @@ class Reproducer:
 
     def _ask_read_command(self, read: Read) -> list[str]:
         """Return the command of the adapter's optional method `read_command`. The stored key must be only a number."""
-        if not hasattr(self._system, "read_command") or read.method != "read" or not isinstance(read.key, int):
+        if (
+            not hasattr(self._system, "read_command")
+            or read.method not in ("read", "scan")
+            or not isinstance(read.key, int)
+        ):
             return []
         variables, node = self._create_variables(self._directory), next(iter(self._nodes.values()))
         words = to_argv(ask_adapter(self._system, "read_command", node, read.key))

@@ -82,6 +82,7 @@ from splitbrain.harness.stored_runs.files import load_row
 from splitbrain.harness.stored_runs.run import (
     SavedResults,
     SavedTest,
+    convert_or_none,
     read_events,
     read_isolation_level,
     read_results,
@@ -413,8 +414,11 @@ def _render_evidence(
     deciding = next((name for name, check in results.checks.items() if check.verdict is results.verdict), None)
     if deciding is not None and results.verdict is not Verdict.VALID and results.checks[deciding] is not drawn:
         sections.insert(0, _render_check(deciding, results, history, data, violation, promise))
-    further = [failure for failure in results.further_failures if failure is not drawn]
-    sections += [render_additional_violation(failure.reason, failure.detail) for failure in further]
+    sections += [
+        render_additional_violation(failure.reason, failure.detail, convert_or_none(failure.violation, Counterexample))
+        for failure in results.further_failures
+        if failure is not drawn
+    ]
     if (exits := results.checks.get("exits")) and exits.verdict is Verdict.VALID and exits.detail:
         sections.append(render_tolerated_exits(exits.reason, exits.detail))
     return "".join(sections)

@@ -133,20 +133,26 @@ def render_counterexample(
     """Render a counterexample or an isolation anomaly. `context` describes the faults and leaders at that time."""
     if isinstance(example, IsolationAnomaly):
         return _render_anomaly(example, context)
-    drawing = draw_counterexample(example, faults)
-    view = f'viewBox="0 0 {WIDTH} {drawing.height}" role="img" aria-label="{escape_html(example.sentence)}"'
     key = "" if example.key is None else f" of key {escape_html(example.key)}"
     size = f"{example.size} of {example.operations} operations{key}"
     return _render_section(
         f"Counterexample: {size} contradict each other",
         _render_context(context),
         _NOTATION,
-        f'<style>{STYLE}</style><div class="wide" tabindex="0"><svg class="violation" {view}>{drawing.svg}</svg></div>',
+        _render_drawing(example, faults),
         _render_writers_note(example),
         _render_omission_note(example),
         _render_linearization(example) if claims_linearizability(example.model) else "",
         _render_possible_states(example),
         _render_cycle(example.cycle),
+    )
+
+
+def _render_drawing(example: Counterexample, faults: Sequence[FaultSpan] = ()) -> str:
+    drawing = draw_counterexample(example, faults)
+    view = f'viewBox="0 0 {WIDTH} {drawing.height}" role="img" aria-label="{escape_html(example.sentence)}"'
+    return (
+        f'<style>{STYLE}</style><div class="wide" tabindex="0"><svg class="violation" {view}>{drawing.svg}</svg></div>'
     )
 
 
@@ -174,9 +180,10 @@ def render_failed_check(
     return _render_section(title, _render_context(context) if context else "", _render_reason(reason, detail))
 
 
-def render_additional_violation(reason: str, detail: str) -> str:
+def render_additional_violation(reason: str, detail: str, example: Counterexample | None = None) -> str:
     """Return the section for a violation besides the first."""
-    return _render_section("Another kind of violation", _render_reason(reason, detail))
+    drawing = _render_drawing(example) if example and example.window else ""
+    return _render_section("Another kind of violation", _render_reason(reason, detail), drawing)
 
 
 def render_tolerated_exits(reason: str, detail: str) -> str:

@@ -1,4 +1,4 @@
-"""The system `etcd`: each key is a register, and reads may be linearizable or serializable.
+"""The system `etcd`: each key is a register or a directory, and reads may be linearizable or serializable.
 
 Clients speak etcd's JSON gateway (https://etcd.io/docs/v3.4/dev-guide/api_grpc_gateway/), which needs no package.
 """
@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from http.client import HTTPConnection, HTTPException
 from typing import ClassVar, TypeVar
 
-from msgspec import Struct, field, json
+from msgspec import Struct, convert, field, json
 
+from splitbrain.checkers.models.properties import WATCH_MODELS
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Mismatch, Versioned
 from splitbrain.harness.nodes.location import NodeLocation
@@ -19,13 +21,21 @@ from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.seeds import create_random
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
+from splitbrain.harness.systems.builtin.etcd_watch import Entry, Stream, WatchOptions, select_directory
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.faults import Fault, SkipFault
 from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
-_FREQUENT_SNAPSHOTS = ("--snapshot-count=50", "--max-wals=2")
+_FLAGS: Mapping[tuple[str, object], Sequence[str]] = {
+    ("sync", "no"): ["--unsafe-no-fsync"],
+    ("snapshots", "frequent"): ["--snapshot-count=50", "--max-wals=2"],
+    ("elections", "fast"): ["--heartbeat-interval=50", "--election-timeout=500"],  # half the defaults
+    ("compaction", "frequent"): ["--auto-compaction-retention=1s"],
+    ("batches", "tiny"): ["--experimental-compaction-batch-limit=1", "--backend-batch-interval=1s"],
+    ("progress", "periodic"): ["--experimental-watch-progress-notify-interval=100ms"],
+}
 _WITH_SHORT_LOG = """\
 for flag in --snapshot-catchup-entries=10 --experimental-snapshot-catchup-entries=10; do
     "$0" "$flag" --version >/dev/null 2>&1 && exec "$0" "$@" "$flag"
@@ -35,7 +45,6 @@ exec "$0" "$@"
 """By default, etcd keeps 5,000 entries behind a snapshot, so a follower rarely needs one. The flag came in 3.5.14 and
 was renamed in 3.6. Only the node's own program can tell, and `--help` does not list it reliably.
 """
-_FAST_ELECTIONS = ("--heartbeat-interval=50", "--election-timeout=500")  # half the defaults
 
 _ADMIN_TIMEOUT_S = 1.0
 
@@ -78,6 +87,7 @@ class Etcd(InstalledSystem):
         "register",
         *cas_objects.WORKLOADS,
         *values.WORKLOADS,
+        *WATCH_MODELS,
     )
     versions = COUNTED
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
@@ -86,8 +96,17 @@ class Etcd(InstalledSystem):
         "sync": ("yes", "no"),
         "snapshots": ("rare", "frequent"),
         "elections": ("slow", "fast"),
+        "compaction": ("never", "frequent"),
+        "batches": ("large", "tiny"),
+        "progress": ("no", "periodic", "asked"),
+        "padding": ("0", "20000"),
+        "siblings": ("0", "30"),
     }
-    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"snapshots": ("frequent",), "elections": ("slow", "fast")}
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {
+        "snapshots": ("frequent",),
+        "elections": ("slow", "fast"),
+        "compaction": ("never", "frequent"),  # it ends the streams that other bugs need
+    }
     program_name = "etcd"
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
@@ -109,9 +128,7 @@ class Etcd(InstalledSystem):
             *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
             *(["--initial-cluster-state=existing"] if node.joins else []),
             "--strict-reconfig-check=false",  # or members can change only after 5 s without any fault
-            *(["--unsafe-no-fsync"] if self.tuning.get("sync") == "no" else []),
-            *(_FREQUENT_SNAPSHOTS if has_frequent_snapshots else ()),
-            *(_FAST_ELECTIONS if self.tuning.get("elections") == "fast" else ()),
+            *(flag for setting in self.tuning.items() for flag in _FLAGS.get(setting, ())),
         ]
 
     def variables(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
@@ -157,7 +174,8 @@ class Etcd(InstalledSystem):
 
     def read_command(self, node: NodeLocation, key: int) -> list[str]:
         """Return the command with which a bug report reads a key."""
-        return ["etcdctl", f"--endpoints={node.address}:{node.port}", "get", str(key)]
+        selection = ["--prefix", f"{key}/"] if "put" in self.workload_calls else [str(key)]
+        return ["etcdctl", f"--endpoints={node.address}:{node.port}", "get", *selection]
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> EtcdClient:
         guards_reads = self.tuning.get("isolation") != "snapshot-isolation"
@@ -166,6 +184,7 @@ class Etcd(InstalledSystem):
             serializable=self.tuning["reads"] == "serializable",
             guards_reads=guards_reads,
             timeout_s=choose_socket_timeout_s(self),
+            watches=convert(self.tuning, WatchOptions, strict=False),
         )
 
 
@@ -179,7 +198,7 @@ def _post(node: NodeLocation, method: str, answer: type[T], **request: object) -
 
 
 class EtcdClient:
-    """A client of one node. No key is ever deleted, so the version that etcd counts for it is that of the register."""
+    """A client of one node. No register is ever deleted, so its version is the one that etcd counts for its key."""
 
     def __init__(
         self,
@@ -188,11 +207,15 @@ class EtcdClient:
         serializable: bool = False,
         guards_reads: bool = True,
         timeout_s: float = SOCKET_TIMEOUT_S,
+        watches: WatchOptions = WatchOptions(),  # noqa: B008  (frozen)
     ) -> None:
         self._connection = HTTPConnection(node.address, node.port, timeout=timeout_s)
         self._connection.connect()
         self._serializable = serializable
         self._guards_reads = guards_reads
+        self._open_stream = partial(Stream, (node.address, node.port), timeout_s, watches)
+        self._padding = b" " * watches.padding
+        self._streams: dict[int, Stream] = {}
 
     def read(self, key: object) -> Versioned:
         """Return the key's value and version; null at version 0 if it was never written."""
@@ -225,6 +248,32 @@ class EtcdClient:
         writes = [{"request_put": {"key": names[key], "value": json.encode(new)}} for key, new in changed.items()]
         return self.post("kv/txn", _Transaction, compare=guards, success=writes).succeeded and completed
 
+    def put(self, key: object, name: str, value: str) -> int:
+        return self.post("kv/put", _Reply, **self._encode_item(key, name, value)).header.revision
+
+    def put_many(self, key: object, items: Sequence[tuple[str, str]]) -> int:
+        writes = [{"request_put": self._encode_item(key, name, value)} for name, value in items]
+        return self.post("kv/txn", _Reply, success=writes).header.revision
+
+    def delete(self, key: object, name: str) -> int | bool:
+        reply = self.post("kv/deleterange", _Reply, key=f"{key}/{name}".encode())
+        return reply.deleted > 0 and reply.header.revision
+
+    def scan(self, key: object) -> dict[str, object]:
+        reply = self.post("kv/range", _Reply, **select_directory(key), serializable=self._serializable)
+        items = [[entry.name, entry.content, entry.mod_revision] for entry in reply.kvs]
+        return {"revision": reply.header.revision, "items": items}
+
+    def watch(self, key: object, slot: int, after: int | None) -> dict[str, object]:
+        if after is not None:
+            if slot in self._streams:
+                self._streams.pop(slot).close()
+            self._streams[slot] = self._open_stream(key, slot, after)
+        return self._streams[slot].poll()
+
+    def _encode_item(self, key: object, name: str, value: str) -> dict[str, bytes]:
+        return {"key": f"{key}/{name}".encode(), "value": json.encode(value) + self._padding}
+
     def _update(self, key: object, value: object, *conditions: Mapping[str, object]) -> Versioned | Mismatch:
         """Write the value if the conditions hold, and read the register in the same transaction."""
         write = {"request_put": {"key": json.encode(key), "value": json.encode(value)}}
@@ -244,6 +293,8 @@ class EtcdClient:
 
     def close(self) -> None:
         self._connection.close()
+        while self._streams:
+            self._streams.popitem()[1].close()
 
 
 class _Entry(Struct):
@@ -282,6 +333,12 @@ class _Members(Struct):
 class _Header(Struct, frozen=True):
     member_id: int = 0
     revision: int = 0
+
+
+class _Reply(Struct):
+    header: _Header
+    kvs: list[Entry] = []
+    deleted: int = 0
 
 
 class _Status(Struct, rename="camel"):

@@ -1,6 +1,8 @@
 """The adapter for NATS: each register is a key in a JetStream bucket that is replicated on every node.
 
 For the workload `log` there is a plain stream instead. Each log is a subject, and offsets are sequence numbers.
+`watch` uses that stream too, with a subject for each name, and reads it through ordered consumers as a bucket's watch
+does.
 
 The leader of the bucket or stream serves reads. With `reads=direct`, any replica may serve them, and may be stale.
 
@@ -18,6 +20,7 @@ from urllib.request import ProxyHandler, build_opener
 
 from msgspec import Struct, json
 
+from splitbrain.checkers.models.properties import WATCH_MODELS
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import Definite, Mismatch
 from splitbrain.harness.errors import UsageError
@@ -40,7 +43,7 @@ better to give up early and try another.
 _BUCKET = "registers"
 _STREAM, _SUBJECT_PREFIX = f"KV_{_BUCKET}", f"$KV.{_BUCKET}."
 _LOG_STREAM, _LOG_PREFIX = "logs", "logs."
-_LOG_CONFIG: Mapping[str, Any] = {"name": _LOG_STREAM, "subjects": [f"{_LOG_PREFIX}*"]}
+_LOG_CONFIG: Mapping[str, Any] = {"name": _LOG_STREAM, "subjects": [f"{_LOG_PREFIX}>"]}
 _BUCKET_CONFIG: Mapping[str, Any] = {
     "name": _STREAM,
     "subjects": [f"{_SUBJECT_PREFIX}>"],
@@ -52,6 +55,7 @@ _BUCKET_CONFIG: Mapping[str, Any] = {
 """The stream that `create_key_value` would create. That method cannot set `max_msgs`."""
 _MAX_POLLED_RECORDS = 16
 """Each takes a request, and a poll must end within the timeout of an operation."""
+_WATCH_WAIT_S, _HEARTBEAT_S = 0.02, 1
 _NO_MESSAGE_FOUND = 10037
 """JetStream's error code for a key that was never written. Others, such as "stream not found", have status 404 too."""
 _MAX_REPLICAS = 5
@@ -78,7 +82,7 @@ class Nats(InstalledSystem):
     """The system `nats`."""
 
     about = "buckets and streams of NATS JetStream"
-    workloads: ClassVar[Sequence[str]] = ("register", "cas-register", *cas_objects.WORKLOADS)
+    workloads: ClassVar[Sequence[str]] = ("register", "cas-register", *cas_objects.WORKLOADS, *WATCH_MODELS)
     settings: ClassVar[Mapping[str, Sequence[str]]] = {
         "reads": ("leader", "direct"),
         "blocks": ("large", "small"),
@@ -107,7 +111,7 @@ class Nats(InstalledSystem):
 
     def form(self, nodes: Sequence[NodeLocation]) -> None:
         """Create the one stream that the workload needs, so that faults that target the leader hit its leader."""
-        is_direct, has_logs = self.tuning["reads"] == "direct", "poll" in self.workload_calls
+        is_direct, has_logs = self.tuning["reads"] == "direct", bool({"poll", "put"} & {*self.workload_calls})
         limits = _SMALL_BLOCKS if self.tuning.get("blocks") == "small" else {}
         asyncio.run(_create_stream(nodes, choose_socket_timeout_s(self), limits, direct=is_direct, has_logs=has_logs))
 
@@ -175,6 +179,7 @@ class NatsClient:
         self._direct = direct
         self._connection: Connection | None = None
         self._jetstream: JetStreamContext | None = None
+        self._streams: dict[int, JetStreamContext.PushSubscription] = {}
 
     async def read(self, key: object) -> object:
         """Return the key's decoded value, or None if it was never written."""
@@ -212,6 +217,51 @@ class NatsClient:
             records.append((message.seq or 0, decode_stored(message.data or b"")))
             offset = records[-1][0] + 1
         return records
+
+    async def put(self, key: object, name: str, value: object) -> int:
+        return await self.append(f"{key}.{name}", value)
+
+    async def delete(self, key: object, name: str) -> int:
+        """Publish a tombstone, as a bucket does, even if the name is absent."""
+        return await self.put(key, name, None)
+
+    async def scan(self, key: object) -> dict[str, object]:
+        """Read each name's last message. That is not atomic, so also read what was published in the meantime."""
+        jetstream, prefix = await self._open(), f"{_LOG_PREFIX}{key}."
+        state = (await jetstream.stream_info(_LOG_STREAM, f"{prefix}*")).state
+        reads = (self._get_message(_LOG_STREAM, subject) for subject in state.subjects or ())
+        messages = [message for message in await asyncio.gather(*reads) if message is not None]
+        revision = max([state.last_seq, *(message.seq or 0 for message in messages)])
+        newer = range(state.last_seq + 1, revision + 1)
+        messages += await asyncio.gather(*(jetstream.get_msg(_LOG_STREAM, number) for number in newer))
+        items = [
+            [subject.removeprefix(prefix), value, message.seq]
+            for subject, message in {str(message.subject): message for message in messages}.items()
+            if subject.startswith(prefix) and (value := decode_stored(message.data or b"")) is not None
+        ]
+        return {"revision": revision, "items": items}
+
+    async def watch(self, key: object, slot: int, after: int | None) -> dict[str, object]:
+        from nats.js.api import ConsumerConfig, DeliverPolicy
+
+        jetstream, prefix = await self._open(), f"{_LOG_PREFIX}{key}."
+        if self._connection is None or self._connection.is_closed:  # its subscriptions would just stay silent
+            raise ConnectionResetError("the connection is closed")
+        if after is not None:
+            if slot in self._streams:
+                await self._streams.pop(slot).unsubscribe()
+            config = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
+            self._streams[slot] = await jetstream.subscribe(
+                f"{prefix}*", stream=_LOG_STREAM, config=config, ordered_consumer=True, idle_heartbeat=_HEARTBEAT_S
+            )
+        stream, events = self._streams[slot], list[object]()
+        if not stream.pending_msgs:
+            await asyncio.sleep(_WATCH_WAIT_S)
+        for _ in range(stream.pending_msgs):
+            message = await stream.next_msg(timeout=None)
+            name = message.subject.removeprefix(prefix)
+            events.append([message.metadata.sequence.stream, name, decode_stored(message.data)])
+        return {"events": events}
 
     async def _find(self, key: object) -> tuple[bytes, int]:
         """Return the encoded value of a key and the bucket revision that wrote it; null and 0 if it was never written.

@@ -117,6 +117,9 @@ class RemoteClient:
         self._is_created = True
         await self._process.call_own(AdapterSide.open_remote_client, self._number, self._create)
 
+    async def has_method(self, name: str) -> bool:
+        return await self._process.call_own(AdapterSide.has_client_method, self._number, name)
+
     async def call(self, operation: str, *arguments: object) -> object:
         if not self._is_created:
             await self.open()

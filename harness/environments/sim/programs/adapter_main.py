@@ -18,7 +18,7 @@ from concurrent.futures import Future
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
-from splitbrain.harness.clients.base import Client
+from splitbrain.harness.clients.base import Client, HasOptionalMethods
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.real import network
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
@@ -117,6 +117,9 @@ class AdapterSide(AsyncioRuntime, Connections):
     async def open_remote_client(self, number: int, create: Callable[[], Client]) -> None:
         client = self._clients[number] = create()
         await client.open()
+
+    async def has_client_method(self, number: int, name: str) -> bool:
+        return isinstance(client := self._clients[number], HasOptionalMethods) and await client.has_method(name)
 
     async def call_client(self, number: int, operation: str, arguments: Sequence[object]) -> object:
         return await self._clients[number].call(operation, *arguments)
