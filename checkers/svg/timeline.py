@@ -17,6 +17,7 @@ from splitbrain.checkers.violation import Counterexample, WindowOperation
 
 WIDTH, LEFT, RIGHT = 1060, 96, 24
 ROW_HEIGHT, BAR_HEIGHT, CHARACTER_WIDTH = 62, 24, 7.6
+MAX_LABEL_LENGTH = int((WIDTH - RIGHT) / CHARACTER_WIDTH)
 FAULT_ROW_HEIGHT, FAULT_HEIGHT, MAX_FAULTS = 32, 8, 20
 STYLE = """
 .violation text { font: 14px system-ui, sans-serif; fill: var(--ink, #1c2733);
@@ -96,9 +97,10 @@ def _lay_out_bars(window: Sequence[WindowOperation]) -> tuple[list[_Bar], dict[i
     line, busy_until = -1, 0.0
     for op in window:
         text = op.text.removeprefix(one_line(f"{op.process}: "))  # the row already names the process
+        text = text if len(text) <= MAX_LABEL_LENGTH else f"{text[: MAX_LABEL_LENGTH - 3]}..."
         left, right = x_by_rank[op.call_rank], x_by_rank[NEVER if op.return_rank is None else op.return_rank]
         is_new_process = not bars or bars[-1].operation.process != op.process
-        if is_new_process or left < busy_until:
+        if is_new_process or _place_label(left, text) < busy_until:
             line += 1
         if is_new_process:
             processes[line] = str(op.process)
@@ -107,12 +109,17 @@ def _lay_out_bars(window: Sequence[WindowOperation]) -> tuple[list[_Bar], dict[i
     return bars, processes
 
 
+def _place_label(left: float, text: str) -> float:
+    """Return the x of a label: `left`, or further left if it would cross the margin."""
+    return min(left, WIDTH - RIGHT - CHARACTER_WIDTH * len(text))
+
+
 def _draw_bar(bar: _Bar, kind: str) -> Iterator[str]:
     """Yield the SVG elements of one operation: its bar, its label above and its time interval below."""
     top = ROW_HEIGHT * bar.line + 26
     is_blocked = kind == "blocked"
     css_class = kind if is_blocked or bar.operation.return_rank is not None else "open"
-    start = min(bar.left, WIDTH - RIGHT - CHARACTER_WIDTH * len(bar.text))
+    start = _place_label(bar.left, bar.text)
     width = bar.right - bar.left
     yield f'<rect class="{css_class}" x="{bar.left:.0f}" y="{top}" width="{width:.0f}" height="{BAR_HEIGHT}" rx="4"/>'
     yield f'<text x="{start:.0f}" y="{top - 8}" class="{"verdict" if is_blocked else ""}">{escape(bar.text)}</text>'
@@ -134,7 +141,7 @@ def _draw_faults(faults: Sequence[FaultSpan], bars: Sequence[_Bar], top: int) ->
         left, right = _locate_time(fault.begin, events), _locate_time(fault.end, events)
         if fault.text not in rows:
             rows[fault.text] = top + FAULT_ROW_HEIGHT * len(rows) + 20
-            start = min(left, WIDTH - RIGHT - CHARACTER_WIDTH * len(fault.text))
+            start = _place_label(left, fault.text)
             parts.append(f'<text class="minor" x="{start:.0f}" y="{rows[fault.text] - 5}">{escape(fault.text)}</text>')
         y, width = rows[fault.text], max(right - left, 2)
         parts.append(f'<rect class="fault" x="{left:.0f}" y="{y}" width="{width:.0f}" height="{FAULT_HEIGHT}"/>')

@@ -3,9 +3,12 @@
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import asdict, replace
+
 from splitbrain.checkers.budget import interruptible
-from splitbrain.checkers.history import NEVER
+from splitbrain.checkers.history import NEVER, Operation
 from splitbrain.checkers.history.display import format_value
+from splitbrain.checkers.history.values import Word, freeze
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.properties.findings import Contradiction, require_written_type
 from splitbrain.checkers.properties.watch.operations import (
@@ -20,6 +23,8 @@ from splitbrain.checkers.properties.watch.operations import (
     Write,
 )
 
+_MAX_SHOWN_EVENTS = 3
+
 
 class Log:
     """The known revisions, those that streams have covered, and the first violation of each kind."""
@@ -29,7 +34,7 @@ class Log:
         self.violations: dict[AnomalyName, Contradiction] = {}
         self.writes: dict[int, Write] = {}
         self.unclaimed_deletes: list[Write] = []
-        """The delete events that no acknowledgement accounts for. Each has the index of the poll that showed it."""
+        """The delete events that no acknowledgement accounts for. They have no call, only a `proof`."""
         self._build()
         self.revisions = sorted(self.writes)
         self.spans: list[list[int]] = []
@@ -41,11 +46,18 @@ class Log:
                 self.spans.append([low, high])
         self._skips: dict[int, int] = {}
 
-    def report(self, anomaly: AnomalyName, blocked: Call, clause: str, *others: Call | None) -> None:
-        """Record a violation, unless there is one of its kind. `clause` follows the process of `blocked`."""
+    def report(
+        self, anomaly: AnomalyName, blocked: Call, clause: str, *others: Call | None, at: int = UNBOUNDED
+    ) -> None:
+        """Record a violation, unless there is one of its kind. `clause` follows the process of `blocked`.
+
+        Of a long reply, the counterexample keeps only the events around the revision `at`.
+        """
         if anomaly not in self.violations:
-            calls = [shown for call in (blocked, *others) if call for shown in (call, call.proof) if shown]
-            op, *window = (self.directory.history.operations[call.index] for call in calls)
+            calls = [(call.proof if call.begin < 0 and call.proof else call, at) for call in (blocked, *others) if call]
+            calls += [(call.proof, call.revision) for call, _ in calls if call.proof]
+            operations = self.directory.history.operations
+            op, *window = (_abridge(operations[call.index], call, revision) for call, revision in calls)
             sentence = f"process {op.process} {clause}: {anomaly}"
             self.violations[anomaly] = Contradiction(op.key, anomaly, sentence, op, window)
 
@@ -102,15 +114,15 @@ class Log:
         if value is not None:
             write = self.directory.puts.get((name, value))
         else:
-            write = known if known and known.deleted == name else Write(read.index, -1, NEVER, changes={name: None})
+            write = known if known and known.deleted == name else Write(-1, -1, NEVER, changes={name: None})
         if write is None or write.begin > read.end:
             self._report_invention(read, (revision, name, value), write)
         elif write.revision not in (0, revision):
             clause = f"saw {describe(revision, name, value)}, but that write also has revision {write.revision}"
-            self.report(AnomalyName.CONFLICTING_REVISIONS, read, clause, write)
+            self.report(AnomalyName.CONFLICTING_REVISIONS, read, clause, write, at=revision)
         elif known is not None:
             clause = f"saw {describe(revision, name, value)}, but another write has that revision"
-            self.report(AnomalyName.CONFLICTING_REVISIONS, read, clause, known)
+            self.report(AnomalyName.CONFLICTING_REVISIONS, read, clause, known, at=revision)
         else:
             self.writes[revision], write.revision, write.proof = write, revision, read
             if value is None:
@@ -125,7 +137,18 @@ class Log:
             require_written_type(directory.history, directory.history.operations[read.index], value, written, returned)
             write = directory.failed_puts.get((name, value))
             cause = ", although that write failed" if write else ", which no process wrote"
-        self.report(anomaly, read, f"saw {describe(*change)}{cause}", write)
+        self.report(anomaly, read, f"saw {describe(*change)}{cause}", write, at=change[0])
+
+
+def _abridge(op: Operation, call: Call, at: int) -> Operation:
+    """Return the operation, with "..." for the events of a poll that are far from the revision `at`."""
+    if type(call) is not Poll or len(events := call.reply.events) <= _MAX_SHOWN_EVENTS + 1:
+        return op
+    nearest = sorted(range(len(events)), key=lambda index: abs(events[index][0] - at))
+    kept = {*nearest[:_MAX_SHOWN_EVENTS], max(nearest[0] - 1, 0), nearest[0] + 1}
+    shown = [event if i in kept else Word("...") for i, event in enumerate(events) if not i or {i - 1, i} & kept]
+    reply = asdict(call.reply) | {"events": shown}
+    return replace(op, result=freeze({field: value for field, value in reply.items() if value is not None}))
 
 
 def slice_between(revisions: Sequence[int], low: int, high: int) -> range:

@@ -99,7 +99,8 @@ class Order:
             log.report(AnomalyName.STALE_SCAN, scan, clause, write, write.successor)
         elif lost not in log.violations:
             if poll := log.find_covering_poll(write.floor, write.ceiling + 1):
-                log.report(lost, poll, f"watched to revision {poll.revision} without {what}", write, write.successor)
+                clause = f"watched to revision {poll.revision} without {what}"
+                log.report(lost, poll, clause, write, write.successor, at=write.floor)
             else:
                 clause = f"came after {what}, but left no revision for it"
                 log.report(AnomalyName.LOST_WRITE, write.successor or write, clause, write)

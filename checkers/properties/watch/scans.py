@@ -79,7 +79,7 @@ def match_deletes(log: Log, absences: Sequence[Absence], deletes: Sequence[Write
                 continue
             if log.count_between(low, high) < high - low and (poll := log.find_covering_poll(low, high)):
                 clause = f"watched to revision {poll.revision} without the delete of {format_value(name)}"
-                log.report(AnomalyName.LOST_DELETE, poll, f"{clause} that a scan shows", read, *evidence)
+                log.report(AnomalyName.LOST_DELETE, poll, f"{clause} that a scan shows", read, *evidence, at=high)
                 continue
         clause = f"found {format_value(name)} gone at revision {high}, but no delete can have removed it"
-        log.report(AnomalyName.TORN_SCAN if evidence else AnomalyName.INVENTED_EVENT, read, clause, *evidence)
+        log.report(AnomalyName.TORN_SCAN if evidence else AnomalyName.INVENTED_EVENT, read, clause, *evidence, at=high)

@@ -28,7 +28,7 @@ def check_streams(log: Log, redelivers: bool) -> None:
                 index, poll = next(pair for pair in enumerate(stream.polls) if pair[1].revision >= lost[0])
                 previous = next((poll for poll in reversed(stream.polls[:index]) if poll.revision), None)
                 clause = f"watched from after revision {stream.after} to {poll.revision} without {describe(*lost)}"
-                log.report(anomaly, poll, clause, log.writes[lost[0]], previous, stream.polls[0])
+                log.report(anomaly, poll, clause, log.writes[lost[0]], previous, stream.polls[0], at=lost[0])
                 break
 
 
@@ -44,19 +44,19 @@ def _check_order(log: Log, stream: Stream, redelivers: bool) -> Mapping[Change, 
                 if not redelivers:
                     how = "again" if event in delivered else f"on a stream that began after {stream.after}"
                     clause = f"received {describe(*event)} {how}"
-                    log.report(AnomalyName.REPEATED_EVENT, poll, clause, delivered.get(event, opener))
+                    log.report(AnomalyName.REPEATED_EVENT, poll, clause, delivered.get(event, opener), at=revision)
                 continue
             delivered[event] = poll
             if revision < newest:
                 clause = f"received {describe(*event)} after revision {newest}"
-                log.report(AnomalyName.REORDERED_EVENT, poll, clause, newest_poll)
+                log.report(AnomalyName.REORDERED_EVENT, poll, clause, newest_poll, at=revision)
                 continue
             if revision == newest and newest_poll is not poll:
                 clause = f"received {describe(*event)} apart from the rest of that revision"
-                log.report(AnomalyName.SPLIT_REVISION, poll, clause, newest_poll, log.writes.get(revision))
+                log.report(AnomalyName.SPLIT_REVISION, poll, clause, newest_poll, log.writes.get(revision), at=revision)
             elif revision <= promised:
                 clause = f"received {describe(*event)} after progress through {promised}"
-                log.report(AnomalyName.EARLY_PROGRESS, poll, clause, promising_poll)
+                log.report(AnomalyName.EARLY_PROGRESS, poll, clause, promising_poll, at=revision)
             newest, newest_poll = revision, poll
         position, latest = (newest, newest_poll) if newest > promised else (promised, promising_poll)
         through, expired = poll.reply.through, poll.reply.expired

@@ -55,7 +55,7 @@ _BUCKET_CONFIG: Mapping[str, Any] = {
 """The stream that `create_key_value` would create. That method cannot set `max_msgs`."""
 _MAX_POLLED_RECORDS = 16
 """Each takes a request, and a poll must end within the timeout of an operation."""
-_WATCH_WAIT_S, _HEARTBEAT_S = 0.02, 1
+_MAX_WATCHED_EVENTS, _WATCH_WAIT_S, _HEARTBEAT_S = 500, 0.02, 1
 _NO_MESSAGE_FOUND = 10037
 """JetStream's error code for a key that was never written. Others, such as "stream not found", have status 404 too."""
 _MAX_REPLICAS = 5
@@ -257,7 +257,7 @@ class NatsClient:
         stream, events = self._streams[slot], list[object]()
         if not stream.pending_msgs:
             await asyncio.sleep(_WATCH_WAIT_S)
-        for _ in range(stream.pending_msgs):
+        for _ in range(min(stream.pending_msgs, _MAX_WATCHED_EVENTS)):
             message = await stream.next_msg(timeout=None)
             name = message.subject.removeprefix(prefix)
             events.append([message.metadata.sequence.stream, name, decode_stored(message.data)])
