@@ -345,7 +345,22 @@ def transact(state, steps):
         results.append([action, key, state.get(str(key)) if value is None else value])
     return results
 
+WATCH, streams = ["put", "put_many", "delete", "scan", "watch"], {}
+
+def use_log(log, f, *args):
+    events = [[revision, *item] for revision, items in enumerate(log, 1) for item in items]
+    if f == "scan":
+        items = {name: [name, value, revision] for revision, name, value in events}.values()
+        return {"revision": len(log), "items": [item for item in items if item[1]]}
+    if f == "watch":
+        after, streams[args[0]] = streams[args[0]] if args[1] is None else args[1], len(log)
+        return {"events": [event for event in events if event[0] > after]}
+    log.append({"put": [args], "put_many": args[0], "delete": [[*args, None]]}[f])
+    return len(log)
+
 def perform(state, f, args):
+    if f in WATCH:
+        return use_log(state.setdefault(str(args[0]), []), f, *args[1:])
     if f == "transact":
         return transact(state, *args)
     registers = {
@@ -357,7 +372,8 @@ def perform(state, f, args):
     state[key], result = {**TRANSITIONS, **registers}[f](state.get(key), *args)
     return result
 
-print(json.dumps({"type": "ready", "operations": [*TRANSITIONS, "read", "write", "cas", "transact"]}), flush=True)
+offered = [*TRANSITIONS, *WATCH, "read", "write", "cas", "transact"]
+print(json.dumps({"type": "ready", "operations": offered}), flush=True)
 for request in map(json.loads, sys.stdin):
     with open("state.json", "a+") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
