@@ -1,4 +1,4 @@
-"""How long one command takes to find nineteen known bugs in real databases, without being told where they are.
+"""How long one command takes to find twenty known bugs in real databases, without being told where they are.
 
     python benchmarks/known_bugs.py [--system mysql --system nats] [--nemesis all] [--minutes 15] [--jobs 2]
                                     [--first-seed 1] [--cache DIR] [--store DIR] [--json]
@@ -156,6 +156,10 @@ def is_compacted_delete(run: Run, violation: Violation) -> bool:
     return violation["rule"] == "lost delete event" and any(run.has_logged(rf"compact {at}\b") for at in revisions)
 
 
+def is_repeat_after_snapshot(run: Run, violation: Violation) -> bool:
+    return violation["rule"] == "repeated event" and run.has_logged("applying incoming snapshot")
+
+
 @dataclass(frozen=True)
 class Bug:
     """A bug shows either as a violation in the history, or as a node that fails and whose `log` matches a pattern."""
@@ -207,6 +211,7 @@ BUGS = {
         Bug(17, "an early power failure empties the database (#8103)", is_first_start_loss),
         Bug(18, "no start with an empty node-id (#3489)", log=r"uuid string is wrong length"),
         Bug(19, "a watch misses the delete at a compaction (#18089)", is_compacted_delete),
+        Bug(20, "a watch starts again after a snapshot (#15271)", is_repeat_after_snapshot),
     )
 }
 
@@ -234,7 +239,7 @@ TARGETS = {
     "nats": Target("nats", "2.9.10", ["nats-server", "--version"], 3, "cas-register,register", pick(4, 5)),
     "zookeeper": Target("zookeeper", "3.8.0", ["dpkg-query", "-W", "zookeeper"], 3, "cas-register", pick(6, 7, 8)),
     "etcd-3.4.23": Target("etcd", "3.4.23", ["etcd", "--version"], 1, "cas-register", pick(9, 10)),
-    "etcd-watch": Target("etcd", "3.4.23", ["etcd", "--version"], 3, "watch", pick(19)),
+    "etcd-watch": Target("etcd", "3.4.23", ["etcd", "--version"], 3, "watch", pick(19, 20)),
     "pysyncobj": Target(PYSYNCOBJ, "0.3.17", probe_python("pysyncobj"), 3, "register", pick(11, 12)),
     "beanstalkd": Target(
         BEANSTALK, "1.12", ["beanstalkd", "-v"], 1, "at-least-once-queue", pick(13, 14), "apt:beanstalkd"

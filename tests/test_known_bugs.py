@@ -20,6 +20,9 @@ NO_MEMBERS = "restarting member 8e in cluster cd at commit index 0\npublish erro
         ("etcd-3.4.16", "linearizable", "lost write", ("disk", 30), "", []),
         ("etcd-3.4.23", "recovery", "no answer", ("kill", 0), NO_MEMBERS, [10]),
         ("etcd-3.4.23", "recovery", "no answer", ("kill", 0), NO_MEMBERS + "ready to serve", []),
+        ("etcd-watch", "linearizable", "lost delete event", ("kill", 0), "compact 7", []),  # no delete has revision 7
+        ("etcd-watch", "linearizable", "repeated event", ("kill", 0), "finished applying incoming snapshot", [20]),
+        ("etcd-watch", "linearizable", "repeated event", ("kill", 0), "", []),
         ("zookeeper", "linearizable", "lost write", ("kill", 21), "Truncating log", [6]),
         ("zookeeper", "linearizable", "a version goes back", ("pause", 21), "Truncating log", []),
         ("zookeeper", "recovery", "a node exited", ("kill", 21), OLD_EPOCH, [8]),
