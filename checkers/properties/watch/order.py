@@ -52,7 +52,8 @@ class Order:
                 if self._session_scans:
                     floor, source = self._sessions.get(call.session, (0, _NOTHING))
                 if call.revision < floor:
-                    clause = f"scanned revision {call.revision} after the store had reached {floor}"
+                    who = "its own session" if self._session_scans else "the store"
+                    clause = f"scanned revision {call.revision} after {who} had reached at least {floor}"
                     self._log.report(AnomalyName.STALE_SCAN, call, clause, source)
             elif type(call) is Poll and call.is_final and last_write.revision:
                 self.due[call] = last_write
@@ -102,8 +103,9 @@ class Order:
                 clause = f"watched to revision {poll.revision} without {what}"
                 log.report(lost, poll, clause, write, write.successor, at=write.floor)
             else:
-                clause = f"came after {what}, but left no revision for it"
+                clause = f"got a revision that leaves none for {what} earlier"
                 log.report(AnomalyName.LOST_WRITE, write.successor or write, clause, write)
+        write.ceiling = UNBOUNDED  # or its event, if it has one, would also be reported as invented
         return 0
 
 

@@ -181,8 +181,10 @@ def render_failed_check(
 
 
 def render_additional_violation(reason: str, detail: str, example: Counterexample | None = None) -> str:
-    """Return the section for a violation besides the first."""
-    drawing = _render_drawing(example) if example and example.window else ""
+    """Return the section for a violation besides the first. It is drawn if no linearization has to go with it."""
+    drawing = (
+        _render_drawing(example) if example and example.window and not claims_linearizability(example.model) else ""
+    )
     return _render_section("Another kind of violation", _render_reason(reason, detail), drawing)
 
 

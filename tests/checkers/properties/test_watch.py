@@ -78,6 +78,7 @@ CASES = [
     ("stalled stream", [*PUTS, final(A, B, C, slot=1), final(A)]),
     ("stale scan", [*PUTS, scan(2, A, B)]),
     ("stale scan", [put(*A), SILENT_B, scan(5, A)]),
+    ("stale scan", [put(*A), op("delete", "a", None), watch(0, A, GONE), scan(1, A)]),
     ("torn scan", [*PUTS, scan(4, A, C)]),
     ("torn scan", [MANY, scan(1, A)]),
     ("torn scan", [MAYBE_DELETE, put(*A), put(*B), scan(2, B)]),
