@@ -11,8 +11,15 @@ from typing import TYPE_CHECKING, Annotated
 from splitbrain.checkers import ModelError, formats
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter
 from splitbrain.checkers.inference.check import AUTO
-from splitbrain.harness.commands.check.file import check_loaded, describe_outcome
-from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions, parse_flags
+from splitbrain.harness.commands.check.file import check_as_requested, choose_conventions, describe_outcome
+from splitbrain.harness.commands.check.flags import (
+    CheckFlags,
+    CheckOptions,
+    SystemFlag,
+    WorkloadFlag,
+    add_workload,
+    parse_flags,
+)
 from splitbrain.harness.commands.console.output import Terminal, printable
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
@@ -41,6 +48,8 @@ def report_command(
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     *,
     flags: CheckFlags,
+    workload: WorkloadFlag = None,
+    system: SystemFlag = None,
 ) -> None:
     """Write an HTML report of a run: the counterexample, all operations, latency, throughput, nodes and faults.
 
@@ -61,10 +70,11 @@ def report_command(
     suffix = ".png" if png else ".svg" if svg else ".html"
     path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
     try:
-        options = parse_flags(flags)
+        options = add_workload(parse_flags(flags), workload, system)
     except ModelError as error:
         raise UsageError(str(error)) from error
     option = next((join(words) for words in flags.list_given() if words[0] not in ("--json", "--invariants")), None)
+    option = "--workload" if workload else option
     if option and path is None:
         raise UsageError(f"{subject}: no such file, and {option} is only for a history file")
     if option and path is not None and find_history_file(path) is None:
@@ -130,11 +140,11 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
 
     meter = Meter(Budget(seconds=options.budget.seconds or CHECK_LIMIT_S, bytes=options.budget.bytes))
     try:
-        loaded = formats.load(path, options.conventions, limits=options.limits, meter=meter)
+        loaded = formats.load(path, choose_conventions(path, options), limits=options.limits, meter=meter)
     except BudgetExceededError as error:
         raise UsageError(f"{error}; raise --time-limit or --memory-limit") from error
     try:
-        outcome = check_loaded(path, loaded, options, meter)
+        outcome = check_as_requested(path, loaded, options, meter)
     except ModelError as error:
         if flags.model != AUTO or flags.isolation or flags.consistency or flags.negative_balances or options.results:
             raise UsageError(str(error)) from error
@@ -143,6 +153,7 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
     if flags.graph and described.picture:
         write_page(flags.graph, described.picture)
     arguments = [word for words in flags.list_given() for word in words if words != ["--json"]]
+    arguments += ["--workload", options.workload] if options.workload else []
     report = build_file_report(path, loaded.history, outcome, arguments)
     content = report.content
     notes = [
@@ -154,7 +165,7 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
 
 
 def _build_tables(described: FileResult, result: Result, shows_all: bool) -> list[Table]:
-    """Return the tables that `--all`, `--explain` and `--linearization` ask for."""
+    """Return the table of listed failures, and those that `--all`, `--explain` and `--linearization` ask for."""
     from splitbrain.harness.report.html import Table
 
     violations = [(part.violation.statement,) for part in result.keys if part.violation] if shows_all else []
@@ -164,6 +175,9 @@ def _build_tables(described: FileResult, result: Result, shows_all: bool) -> lis
     order = [(str(op.line), op.text) for op in described.linearization or ()]
     tables = (
         Table("All violations", ("violation",), violations),
+        Table(
+            "Failures", ("failure", "evidence"), [(failure.reason, failure.detail) for failure in described.failures]
+        ),
         Table("Unfinished operations", ("line", "operation", "took effect"), unfinished),
         Table("Linearization", ("line", "operation"), order),
     )

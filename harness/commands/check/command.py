@@ -14,17 +14,24 @@ from pathlib import Path
 from typing import Annotated, NamedTuple
 
 from click.exceptions import Exit
-from msgspec.structs import replace
 
 from splitbrain import checkers
 from splitbrain.checkers import HistoryError, ModelError, Verdict
 from splitbrain.checkers.formats.files import STANDARD_INPUT, resolve_history_path
 from splitbrain.checkers.kernels.loader import advise_if_slow
 from splitbrain.harness.commands.check.file import KEYS_SPLIT_NOTE, build_unchecked_result, check_path
-from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions, parse_flags
+from splitbrain.harness.commands.check.flags import (
+    CheckFlags,
+    CheckOptions,
+    SystemFlag,
+    WorkloadFlag,
+    add_workload,
+    parse_flags,
+    reject_unused_options,
+)
 from splitbrain.harness.commands.check.result import FileResult
 from splitbrain.harness.commands.console.output import Terminal, one_line
-from splitbrain.harness.commands.console.parameters import Argument, Flag
+from splitbrain.harness.commands.console.parameters import Argument
 from splitbrain.harness.errors import UsageError
 
 GRACE_S = 0.5  # after the time limit, so that a check can stop by itself and report its progress
@@ -40,7 +47,6 @@ PRELOADED_MODULES = (
     "splitbrain.checkers.linearizability.search.encoders",
     "splitbrain.checkers.linearizability.search.engine",
 )
-MODEL_OPTIONS = ("--model", "--init", "--engine", "--result", "--negative-balances", "--explain", "--linearization")
 PROCESS_KILLED = "the process that checked it was killed, perhaps because memory ran out"
 
 
@@ -54,15 +60,11 @@ class FileCheck(NamedTuple):
 def check_command(
     paths: Annotated[list[Path], Argument(help="History files, their directories, or - for standard input.")],
     flags: CheckFlags,
-    workload: Annotated[
-        str | None, Flag(help="Use the check of this workload instead of a model: a name, or file.py[:Class].")
-    ] = None,
-    system: Annotated[
-        str | None, Flag(help="With --workload: the run's custom adapter or Compose file, which says what it promises.")
-    ] = None,
+    workload: WorkloadFlag = None,
+    system: SystemFlag = None,
 ) -> None:
     """Decide whether recorded histories are linearizable. Exits 0 valid, 1 invalid, 2 unknown, 254 bad input."""
-    _reject_unused_options(flags, workload, system)
+    reject_unused_options(flags, workload, system)
     if flags.invariants:
         from splitbrain.harness.commands.check.traces import check_traces
 
@@ -70,21 +72,11 @@ def check_command(
     if len(paths) > 1 and STANDARD_INPUT in map(str, paths):
         raise UsageError("standard input (-) must be the only file")
     try:
-        options = replace(parse_flags(flags), workload=workload, system=system)
-        _reject_unused_options(options.flags, workload, system)  # now with those of `--mapping`
+        options = add_workload(parse_flags(flags), workload, system)
         results = _check_and_advise([FileCheck(path, options) for path in paths])
     except (ModelError, OSError) as error:  # a model or file that does not fit is bad input
         raise UsageError(_describe_error(error)) from error
     raise Exit(_report_results(results, flags.graph, flags.as_json).exit_code)
-
-
-def _reject_unused_options(flags: CheckFlags, workload: str | None, system: str | None) -> None:
-    """Raise `UsageError` for an option that has no effect with `--workload`, or none without it."""
-    if workload is None and system is not None:
-        raise UsageError("--system: only for --workload; add that, or omit it")
-    for option, *_ in flags.list_given() if workload is not None else ():
-        if option in (*MODEL_OPTIONS, "--invariants"):
-            raise UsageError(f"{option}: not for --workload, which has its own check; omit one of them")
 
 
 def _report_results(results: Sequence[FileResult], graph: Path | None, as_json: bool) -> Verdict:

@@ -35,10 +35,10 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
     """
     start, meter = time.perf_counter(), Meter(options.budget)
     try:
-        loaded = formats.load(path, _choose_conventions(path, options), limits=options.limits, meter=meter)
+        loaded = formats.load(path, choose_conventions(path, options), limits=options.limits, meter=meter)
     except BudgetExceededError as error:  # the history was not read to its end
         return build_unchecked_result(path, options, Verdict.UNKNOWN, str(error), start)
-    outcome = _check_as_requested(path, loaded, options, meter)
+    outcome = check_as_requested(path, loaded, options, meter)
     if outcome.result.verdict is Verdict.VALID and path.is_dir():
         from splitbrain.harness.stored_runs.run import read_results
 
@@ -48,7 +48,7 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
     return describe_outcome(path, loaded, outcome, options, meter)
 
 
-def _choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions:
+def choose_conventions(path: Path, options: CheckOptions) -> formats.Conventions:
     """Return how to read the history. Unlike a model, a workload is not tried on other readings of it."""
     conventions = options.conventions
     if options.workload is None:
@@ -60,7 +60,7 @@ def _choose_conventions(path: Path, options: CheckOptions) -> formats.Convention
     return replace(conventions, keyed="no") if conventions.keyed == AUTO else conventions  # as the run's check saw it
 
 
-def _check_as_requested(path: Path, loaded: formats.LoadedHistory, options: CheckOptions, meter: Meter) -> ModelResult:
+def check_as_requested(path: Path, loaded: formats.LoadedHistory, options: CheckOptions, meter: Meter) -> ModelResult:
     """Check a history with `--workload`. Without that option, say so if a guessed model replaces a custom check."""
     if options.workload is not None:
         from splitbrain.harness.commands.check.workload import check_with_workload  # it imports most of the harness

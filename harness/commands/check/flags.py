@@ -11,6 +11,7 @@ from typing import Annotated, Any, TypeVar, get_args
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, ModelError, formats, models
 from splitbrain.checkers.formats.detect import FORMATS
@@ -132,6 +133,16 @@ class CheckFlags:
             value, flag = getattr(self, field.name), get_args(field.type)[1].flag or f"--{field.name.replace('_', '-')}"
             for item in value if isinstance(value, list) else [value] * (value != field.default):
                 yield [flag] if item is True else [flag, str(item)]
+
+
+# These name code, so unlike `CheckFlags` they cannot come from a mapping file.
+WorkloadFlag = Annotated[
+    str | None, Flag(help="Use this workload's check instead of a model: a name, or file.py[:Class].")
+]
+SystemFlag = Annotated[
+    str | None, Flag(help="With --workload: the run's custom adapter, for the kind of its versions.")
+]
+MODEL_OPTIONS = ("--model", "--init", "--engine", "--result", "--negative-balances", "--explain", "--linearization")
 
 
 class CheckOptions(Struct, frozen=True):
@@ -320,3 +331,18 @@ def _read_mapping(path: Path) -> dict[str, Any]:
     if not isinstance(mapping.empty, str | None):
         options["empty"] = msgspec.json.encode(mapping.empty).decode()
     return {name: value for name, value in options.items() if value is not None}
+
+
+def add_workload(options: CheckOptions, workload: str | None, system: str | None) -> CheckOptions:
+    """Return the options with `--workload` and `--system`. Raises `UsageError`."""
+    reject_unused_options(options.flags, workload, system)
+    return replace(options, workload=workload, system=system)
+
+
+def reject_unused_options(flags: CheckFlags, workload: str | None, system: str | None) -> None:
+    """Raise `UsageError` for an option that has no effect with `--workload`, or none without it."""
+    if workload is None and system is not None:
+        raise UsageError("--system: only for --workload; add that, or omit it")
+    for option, *_ in flags.list_given() if workload is not None else ():
+        if option in (*MODEL_OPTIONS, "--invariants"):
+            raise UsageError(f"{option}: not for --workload, which has its own check; omit one of them")

@@ -16,7 +16,7 @@ from splitbrain.harness.checks.history import require_result
 from splitbrain.harness.checks.outcome import crashed_check
 from splitbrain.harness.commands.check.flags import CheckOptions
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import shell, short
+from splitbrain.harness.escape import short
 from splitbrain.harness.store import DEFINITION
 from splitbrain.harness.stored_runs.run import read_isolation_level
 from splitbrain.harness.systems import SYSTEMS
@@ -60,7 +60,7 @@ def _build_workload(name: str, path: Path, options: CheckOptions) -> Workload:
     """Return the workload, with the promises of the options, or else of the run. Raises `UsageError`."""
     flags = options.flags
     if (path / DEFINITION).exists():
-        workload = _load_test(name, path, options.system).new_workload()
+        workload = _configure_for_run(name, path, options.system)
         if workload.has_transactions:  # the adapter may have changed since the run
             workload.isolation = read_isolation_level(path) or workload.isolation
     elif options.system is not None:
@@ -79,13 +79,14 @@ def _build_workload(name: str, path: Path, options: CheckOptions) -> Workload:
     return workload
 
 
-def _load_test(workload: str, run: Path, system: str | None) -> Test:
-    """Return the run's test, with no custom code but what the user has named. Raises `UsageError`."""
+def _configure_for_run(name: str, run: Path, system: str | None) -> Workload:
+    """Return the workload as in the run, importing only custom code that the user has named. Raises `UsageError`."""
     try:
         test = untrusted.load(run / DEFINITION, Test)
     except untrusted.BadRecord as error:
         raise UsageError(f"{error}; name the history file to check it without the run's settings") from error
-    if system is None and SYSTEMS.is_user_code(test.system):
-        flag = f"--system {shell(test.system)}"
-        raise UsageError(f"{run}: the workload needs the promises of the run's adapter; if you trust that, add {flag}")
-    return replace(test, workload=workload, system=test.system if system is None else system)
+    if system is not None or not SYSTEMS.is_user_code(test.system):
+        return replace(test, workload=name, system=system or test.system).new_workload()
+    workload = WORKLOADS.find(name)()
+    workload.consistency = test.consistency or workload.consistency
+    return workload

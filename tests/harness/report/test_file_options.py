@@ -86,3 +86,18 @@ def test_the_page_shows_what_the_options_ask_for(tmp_path, capsys):
 def test_limits_apply_to_the_reading_of_a_report(capsys):
     assert call(["report", "h.jsonl", "--max-line", "5"]) == 254
     assert "--max-line" in capsys.readouterr().err
+
+
+def test_a_workload_checks_the_file(tmp_path):
+    (tmp_path / "own.py").write_text("""
+from splitbrain import Failure, Result, Workload
+
+class Own(Workload):
+    def generator(self, pace): ...
+    def check(self, history, budget):
+        return Result(verdict="invalid", reason="", engine="", operations=1, failures=[Failure("a"), Failure("b<")])
+""")
+    (tmp_path / "h.edn").write_text("{:type :invoke :process 0 :f :read}\n{:type :ok :process 0 :f :read :value 5}\n")
+    assert call(["report", "h.edn", "--workload", "own.py"]) == 0
+    assert "b&lt;" in (tmp_path / "h.html").read_text()
+    assert call(["run", "--env", "sim", "--workload", "own.py"]) == 254  # it has no `calls`

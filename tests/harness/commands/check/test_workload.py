@@ -137,7 +137,7 @@ def test_recorded_code_runs_only_if_it_is_named(recorded, tmp_path):
     history(copy / "history.jsonl", 1)
     (copy / "results.json").unlink()
     assert f"--workload {code}" in run(copy).stdout
-    assert f"--system {code}" in run(copy, "--workload", "register").stderr
+    assert run(copy, "--workload", "register").exit_code == 0
     assert not marker.exists()
     assert run(copy, "--workload", "register", "--system", code).exit_code == 0
 
