@@ -83,13 +83,13 @@ def _may_still_become_valid(test: Test, history: History) -> bool:
 
 def _run_workload_check(test: Test, history: History, limit_s: float | None) -> Result:
     """Check the history with the workload's checker. Raises `TypeError` if that returns no `Result`."""
-    return require_result(test.new_workload().check(history, Budget(seconds=limit_s)), test.workload)
+    return require_result(test.new_workload().check(history, Budget(seconds=limit_s)))
 
 
-def require_result(result: object, workload: str) -> Result:
+def require_result(result: object) -> Result:
     """Return what the workload's check returned. Raises `TypeError` if that is no `Result`."""
     if not isinstance(result, Result):
-        raise TypeError(f"`check` of {workload} returned {short(repr(result))}, which is no Result")
+        raise TypeError(f"the workload's `check` returned {short(repr(result))}, which is no Result")
     return result
 
 

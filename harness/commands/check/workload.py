@@ -40,7 +40,7 @@ def check_with_workload(
         cls = WORKLOADS.find(name)
         try:
             workload = _build_workload(name, path, options)
-            result = require_result(workload.check(history, budget), name)
+            result = require_result(workload.check(history, budget))
         except (UsageError, ModelError):
             raise
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a check that crashed proves nothing
