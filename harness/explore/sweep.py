@@ -73,7 +73,7 @@ _REPEAT_COST = 1
 _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
 
-_PASSES_TO_FORGET: Mapping[Crash, int] = {**dict.fromkeys((*CRASHES, *ERRORS), 3), "torn": 10}
+_PASSES_TO_FORGET: Mapping[Crash, int] = {**dict.fromkeys((*CRASHES, *ERRORS), 6), "torn": 10}
 """A bug may not show every time, least of all after a torn write, and an episode may miss its point."""
 
 _MAX_SEEN = 2000

@@ -176,7 +176,7 @@ def test_a_file_that_cannot_be_used_is_reported_once_and_left_alone(tmp_path, da
     assert (len(notices), len(set(hits)), path.read_text()) == (1, 2, "{")
 
 
-@pytest.mark.parametrize(("crash", "passes"), [("kill", 3), ("lose", 3), ("torn", 10)])
+@pytest.mark.parametrize(("crash", "passes"), [("kill", 6), ("lose", 6), ("torn", 10)])
 def test_a_failure_is_forgotten_later_if_its_crash_is_random(crash, passes):
     (sweep := Sweep()).note_outcome(failure := Failure("p", POINTS[0], crash, 1, 1), has_failed=True)
     for _ in range(passes):
