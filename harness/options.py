@@ -141,7 +141,7 @@ def _validate_tuning(text: str) -> None:
         raise UsageError(f"--tuning {short(text)}: must be settings such as snapshot-entries=100,reads=lease")
 
 
-REAL_ENVIRONMENTS: Final = ("docker", "local", "ssh")
+REAL_ENVIRONMENTS: Final = ("docker", "local", "ssh", "vm")
 
 
 _HOSTS_HELP: Final = (

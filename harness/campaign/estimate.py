@@ -14,6 +14,7 @@ from splitbrain.harness.campaign.create import resolve_defaults, validate_cells
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.schema import Plan
 from splitbrain.harness.options import MIXED, MIXED_RATES, Options
+from splitbrain.harness.run.wrapper import estimate_wall_s
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
@@ -89,7 +90,7 @@ def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstim
     startup_s = max(timeouts.startup_timeout - DEFAULT_TIMEOUTS.startup_timeout, 0)
     recovery_s = max(timeouts.recovery_timeout - DEFAULT_TIMEOUTS.recovery_timeout, 0)
     overhead_s = _GUESSED_OVERHEAD_S + startup_s + recovery_s
-    guess = limit / _GUESSED_SIM_SPEED + 1.0 if cell.env == "sim" else limit + overhead_s
+    guess = limit / _GUESSED_SIM_SPEED + 1.0 if cell.env == "sim" else estimate_wall_s(cell.env, limit + overhead_s)
     if is_simulated_program(SYSTEMS.find(cell.system), cell.env):
         rate = fmean(MIXED_RATES) if cell.rate == MIXED else float(cell.rate or Options().rate)
         guess = (

@@ -33,6 +33,7 @@ from splitbrain.harness.environments.local.users import open_user_namespace
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.environment import choose, why_unavailable
+from splitbrain.harness.vm import machine, tools
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -41,6 +42,7 @@ _TIMEOUT_S = 10.0
 _PIPED_WIDTH = 120
 _MIN_FREE_DISK_BYTES = 2 << 30
 _APT_INSTALL = "apt-get install"
+_DOWNLOADED = "on Debian the first run downloads it; elsewhere,"
 _PROGRAM_SIMULATOR = "program simulator"
 
 
@@ -220,6 +222,20 @@ def _probe_program_simulator() -> str:
     return "works"
 
 
+def _probe_qemu() -> str:
+    if not tools.find_program(tools.QEMU):
+        raise Missing("not installed")
+    if not machine.is_deterministic():
+        raise Missing(f"{tools.read_qemu_version()}, which is not deterministic", machine.KNOWN_VERSIONS)
+    return f"{tools.read_qemu_version()}, deterministic"
+
+
+def _probe_guest_kernel() -> str:
+    if (kernel := tools.find_kernel()) is None or not tools.is_usable(kernel):
+        raise Missing(f"{kernel}, which cannot be used" if kernel else "none yet")
+    return kernel.name
+
+
 def _probe_free_disk() -> str:
     """Return the free space in /var/tmp as text. Raises `Missing` if it is too small."""
     free = shutil.disk_usage("/var/tmp").free
@@ -368,6 +384,8 @@ CHECKS = (
         f"{_APT_INSTALL} openssh-client",
         partial(_probe_program, "ssh", "-V"),
     ),
+    Requirement("QEMU", "--env vm", f"{_DOWNLOADED} {_APT_INSTALL} {' '.join(tools.PACKAGES.values())}", _probe_qemu),
+    Requirement("guest kernel", "--env vm", f"{_DOWNLOADED} {tools.KERNEL_HINT}", _probe_guest_kernel),
     Requirement("free disk", "images and run directories, 2 GB", "free some space in /var", _probe_free_disk),
     Requirement("kazoo", "--system zookeeper", "pip install kazoo", partial(_probe_package, "kazoo")),
     Requirement("nats-py", "--system nats", "pip install nats-py", partial(_probe_package, "nats-py")),

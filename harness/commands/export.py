@@ -35,6 +35,7 @@ from splitbrain.harness.report.regression import (
     render_simulated_test,
     render_transactions_test,
 )
+from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.shrink.original import find_run
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
@@ -156,6 +157,7 @@ def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
     These become a scenario too, if possible: another node may be the leader next time, and a step waits for the
     evidence of its fault, without which the test could not pass.
     """
+    test = msgspec.structs.replace(test, environment=unwrap(test.environment))
     scheduled = validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)
     if artefact.scenario:
         test = validate_test(with_scenario(test, artefact.scenario), runs_own_code=True)

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import shutil
+import signal
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -21,6 +23,7 @@ from splitbrain.harness.commands.console.flags import ComposeFlag, option_parame
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
+from splitbrain.harness.commands.inspection import Stop, inspect_run
 from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.options import OPTIONS
@@ -38,6 +41,7 @@ from splitbrain.harness.replay.difference import Difference, first_difference, h
 from splitbrain.harness.replay.recurrence import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.environment import choose
+from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.shrink.original import find_run
 from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, create_run_directory
@@ -47,7 +51,8 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.validation import validate_test
 from splitbrain.harness.version import VERSION
 
-_UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use something that the simulator cannot repeat"
+_WALL_S, _MAX_TIMES = 600, 1_000_000
+_UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use something that cannot be repeated"
 
 
 @with_parameters({name: option_parameters()[name] for name in SENSITIVE_SETTINGS})
@@ -56,14 +61,18 @@ def replay_command(
     *,
     path: Annotated[Path, Argument(metavar="FILE|RUN", help="An artefact.json, or the directory of a run.")],
     times: Annotated[
-        int, Flag(min=1, max=1_000_000, help="Number of replays. In the simulator, they use consecutive seeds.")
-    ] = 1,
-    env: Annotated[str | None, Flag(help="Override the recorded environment: auto, docker, local or sim.")] = None,
+        int | None, Flag(min=1, max=_MAX_TIMES, help="Number of replays. In sim and vm, they use consecutive seeds.")
+    ] = None,
+    env: Annotated[str | None, Flag(help="Override the recorded environment: auto, docker, local, sim or vm.")] = None,
+    wall: Annotated[
+        int | None, Flag(min=1, max=10**6, help=f"Seconds to look for a failure with --env vm; by default {_WALL_S}.")
+    ] = None,
     aim_anew: Annotated[
         bool, Flag("--aim-anew", help="Choose fault targets again: the current leader, not the recorded node.")
     ] = False,
     fail_fast: Annotated[bool, Flag("--fail-fast", help=f"{OPTIONS['fail_fast'].help}.")] = False,
     bisect: Annotated[bool, Flag("--bisect", help="Exit codes for git bisect run: 0 good, 1 bad, 125 skip.")] = False,
+    stop: Stop,
     system: Annotated[
         str | None, Flag(help="The custom adapter, if any. For safety, code named only in the artefact is not run.")
     ] = None,
@@ -77,12 +86,9 @@ def replay_command(
 
     A replay injects the recorded faults into the same nodes at the same times, or follows the run's scenario, if any.
 
-    If both the recording and the replay use the simulator, the run should repeat exactly. The command hashes the
-    history and traces of each run, and reports that the replay has diverged if the hashes differ. If you ask for more
-    replays with --times, the additional ones are not exact: each gets a new seed and new faults.
-
-    If the recording or the replay uses real nodes, only the faults are repeated, so the failure may not recur. Use
-    --times to replay several times and count how many replays fail.
+    A run in sim or vm repeats exactly, or else the digests differ and the replay has diverged. With --times, each
+    further replay gets a new seed and new faults. Elsewhere only the faults are repeated, so the failure may not recur:
+    count with --times how often it does, or let --env vm try one seed after another until it does.
 
     Exits with 0 if valid, 1 if invalid, 2 if unknown or if the replay diverged. With --bisect, exits with 125 (skip
     this commit) if the test cannot run here or cannot decide. A FILE that is not an artefact always gives 254.
@@ -100,17 +106,38 @@ def replay_command(
         terminal.say("--hosts is not used: only the environments ssh and attach have hosts")
     definition = with_sensitive_settings(definition, env, settings)
     artefact = msgspec.structs.replace(artefact, definition=definition)
-    if fail_fast and not definition.fail_fast:  # the replay may end sooner, so its digest cannot be compared
-        definition = msgspec.structs.replace(definition, fail_fast=True)
-        artefact = msgspec.structs.replace(artefact, definition=definition, digest=None)
     recorded = path if path.is_dir() else path.parent
     replay = Replay(artefact, recorded, env or artefact.definition.environment, aim_anew, store, terminal)
+    raise Exit(_dispatch(replay, stop, times, wall, fail_fast, bisect))
+
+
+def _dispatch(replay: Replay, stop: Stop, times: int | None, wall: int | None, fail_fast: bool, bisect: bool) -> int:
+    """Inspect, bisect, search or replay, and return the exit code. Raises `UsageError` if options do not apply."""
+    artefact, is_wrapped = replay.artefact, replay.environment in WRAPPERS
+    is_moved, ends_sooner = (
+        replay.environment != artefact.definition.environment,
+        fail_fast and not artefact.definition.fail_fast,
+    )
+    is_search = is_wrapped and is_moved and artefact.failure is not None and not bisect
+    if wall is not None and not is_search:
+        raise UsageError("--wall: only for a failed run of another environment, with --env vm; leave it out")
+    if is_wrapped and not is_moved and (ends_sooner or replay.aim_anew):
+        raise UsageError("--fail-fast and --aim-anew would change a run that replays exactly; leave them out")
+    if stop != Stop():
+        if bisect or times or (is_moved and not is_wrapped):
+            raise UsageError("--at repeats the recorded run once; leave out --bisect, --times and --env")
+        return inspect_run(artefact, replay.recorded, stop, replay.terminal)
+    if ends_sooner:  # so its digest cannot be compared
+        definition = msgspec.structs.replace(artefact.definition, fail_fast=True)
+        replay.artefact = msgspec.structs.replace(artefact, definition=definition, digest=None)
     if bisect:
-        raise Exit(_run_for_bisect(replay, times))
+        return _run_for_bisect(replay, times or 1)
     replay.prepare()
-    replay.run(times)
+    if is_search:
+        return _search(replay, times or _MAX_TIMES, wall or _WALL_S).exit_code
+    replay.run(times or 1)
     replay.report()
-    raise Exit(replay.verdict.exit_code)
+    return replay.verdict.exit_code
 
 
 @dataclass
@@ -135,7 +162,7 @@ class Replay:
         """Replay the test `times` times, each as a new run in the store, and append the results to `runs`."""
         self._warn_if_version_differs()
         for number in range(times):
-            test = self._build_test(number)
+            test = self.build_test(number)
             directory = create_run_directory(self.store, test.name, say=self.terminal.say)
             results = execute(test, directory, self.terminal)
             self.runs.append((directory, results))
@@ -143,7 +170,7 @@ class Replay:
                 failures = "; ".join(map(str, list_failures(results)))
                 self.terminal.say(f"{number + 1} of {times}: {results.verdict}: {failures or results.reason}")
 
-    def _build_test(self, number: int) -> Test:
+    def build_test(self, number: int) -> Test:
         """Return the validated test for replay `number`, counted from 0."""
         return validate_test(
             build_replay_test(self.artefact, self.environment, number, self.aim_anew), runs_own_code=True
@@ -166,10 +193,14 @@ class Replay:
             return None
         if self.outcomes[0].digest == self.artefact.digest:
             return True
-        if self.artefact.version == VERSION:
+        if self._has_comparable_digest:
             return False
         # Digests cover traces, which another version may write in another way. Histories stay comparable.
         return have_same_history(self.recorded, self.runs[0][0].path)
+
+    @property
+    def _has_comparable_digest(self) -> bool:
+        return self.artefact.version == VERSION or self.environment in WRAPPERS
 
     @cached_property
     def _recorded_results(self) -> SavedResults | None:
@@ -177,7 +208,7 @@ class Replay:
 
     @property
     def causes(self) -> list[str]:
-        """The known reasons why the first replay of simulated programs differs from the recorded run."""
+        """The known reasons why the first replay of programs differs from the recorded run."""
         replayed, recorded = self.outcomes[0], self._recorded_results
         if self.matches_recording is not False or not replayed.versions:
             return []
@@ -201,7 +232,7 @@ class Replay:
             return False
         recorded, replayed = self.artefact.failure, first_signature(self.outcomes[0])
         has_recurred = recorded is not None and replayed is not None and recorded.checker == replayed.checker
-        return self.artefact.version == VERSION or not has_recurred
+        return self._has_comparable_digest or not has_recurred
 
     @property
     def verdict(self) -> Verdict:
@@ -227,7 +258,7 @@ class Replay:
             return
         if len(self.runs) == 1:
             directory, results = self.runs[0]
-            print_results(self._build_test(0), results, directory, self.terminal)
+            print_results(self.build_test(0), results, directory, self.terminal)
         self.terminal.lines(self._render_digest_lines())
         self.terminal.verdict(self.verdict, f"{self.verdict}: {self._format_summary()}{self.format_other_failures()}")
 
@@ -290,7 +321,6 @@ class Replay:
     def _to_json_object(self) -> dict[str, object]:
         return {
             "verdict": self.verdict,
-            "environment": self.environment,
             "version": {"recorded": self.artefact.version, "replayed": VERSION},
             "digest": {
                 "recorded": self.artefact.digest,
@@ -300,6 +330,12 @@ class Replay:
             "versions": {"recorded": self.artefact.versions or None, "replayed": self.outcomes[0].versions or None},
             "causes": self.causes,
             "difference": self.difference,
+            **self.describe_runs(),
+        }
+
+    def describe_runs(self) -> dict[str, object]:
+        return {
+            "environment": self.environment,
             "tally": tally_replays(self.artefact.failure, self.outcomes),
             "runs": [
                 {
@@ -314,6 +350,49 @@ class Replay:
                 for directory, results in self.runs
             ],
         }
+
+
+class _OutOfTime(BaseException):
+    """The budget of a search is spent."""
+
+
+def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
+    """Replay with one seed after another until the recorded failure appears, and report that run."""
+
+    def interrupt(*_: object) -> None:
+        raise _OutOfTime
+
+    failure, terminal, found = replay.artefact.failure, replay.terminal, None
+    terminal.say(f"looking for {failure}, for up to {wall_s} s")
+    test = replay.build_test(0)  # imports the adapter, which may be slow
+    previous = signal.signal(signal.SIGALRM, interrupt)
+    signal.alarm(wall_s)
+    try:
+        while found is None and len(replay.runs) < times:
+            test = replay.build_test(len(replay.runs))
+            directory = create_run_directory(replay.store, test.name, say=terminal.say)
+            replay.runs.append((directory, results := execute(test, directory, terminal)))
+            found = directory if find_recurrence(failure, results) else None
+            terminal.say(f"seed {test.seed}: {results.verdict}: {results.reason}")
+    except _OutOfTime:
+        if not directory.results.exists():
+            shutil.rmtree(directory.path)
+    finally:
+        signal.alarm(0)
+        signal.signal(signal.SIGALRM, previous)
+    verdict = merge([Verdict.UNKNOWN, *(results.verdict for results in replay.outcomes)])  # no pass refutes a failure
+    if terminal.json:
+        terminal.document({"verdict": verdict, "found": found and str(found.path), **replay.describe_runs()})
+    elif found is not None:
+        print_results(test, results, found, terminal)
+        terminal.verdict(
+            verdict, f"{verdict}: the failure recurred with seed {test.seed}, and that run replays exactly"
+        )
+    else:
+        hint = f"raise {'--times' if len(replay.runs) == times else '--wall'}, add --fail-fast, or shrink the run first"
+        summary = f"none of {len(replay.runs)} seeds failed as recorded{replay.format_other_failures()}; {hint}"
+        terminal.verdict(verdict, f"{verdict}: {summary}")
+    return verdict
 
 
 def _run_for_bisect(replay: Replay, times: int) -> int:

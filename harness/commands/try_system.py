@@ -24,6 +24,7 @@ from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailur
 from splitbrain.harness.options import Options
 from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
 from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
+from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.smoke_test.runner import Finding, StepOutcome, run_smoke_test
 from splitbrain.harness.store import CLIENT_LOG, RunDirectory
 from splitbrain.harness.systems import SYSTEMS, choose_system
@@ -157,6 +158,8 @@ def _choose_environment(name: str, system: type[System]) -> str:
     """
     if name == SimEnvironment.name and has_built_in_nodes(system):
         raise UsageError(f"--env sim: the simulator does not run the command of {system.name}; use local or docker")
+    if unwrap(name) != name:
+        raise UsageError(f"--env {name} only encloses whole runs; try the adapter with --env {unwrap(name)}")
     if name != AUTO:
         return choose(name)[0]
     candidates = ("docker", "local") if system.image or system.list_fixed_nodes() else ("local", "docker")

@@ -16,6 +16,7 @@ ENVIRONMENTS: Registry[type[Environment]] = Registry(
         "local": "splitbrain.harness.environments.local.environment:LocalEnvironment",
         "sim": "splitbrain.harness.environments.sim.raft.environment:SimEnvironment",
         "ssh": "splitbrain.harness.environments.ssh.environment:SshEnvironment",
+        "vm": "splitbrain.harness.vm.environment:GuestEnvironment",
     }
 )
 AUTO = "auto"

@@ -23,13 +23,14 @@ from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.definition import with_scenario, with_schedule
+from splitbrain.harness.definition import fix_tuning, with_scenario, with_schedule
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
 from splitbrain.harness.nemesis.scenario import Scenario, join_rounds
 from splitbrain.harness.options import OPTIONS
+from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.signature import Signature, signature_of
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.test import Test
@@ -57,8 +58,8 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The part of a run that is needed to reproduce it.
 
     `schedule` lists the injected faults, both as requested and as resolved. In the simulator, the definition with its
-    seed is enough to repeat the run. `failure` is the signature of the violation, if any. `digest` is None for a run on
-    real nodes. That of a simulated program depends on the `versions` of Python and of the libraries.
+    seed is enough to repeat the run. `failure` is the signature of the violation, if any. `digest` is None unless the
+    seed decides the run. That of a program depends on the `versions`, such as those of Python and of the libraries.
     `scenario` repeats the last rounds, if their steps were drawn or wait for crash points.
     """
 
@@ -181,26 +182,35 @@ def _decode(path: Path, content: bytes, kind: type[T], version: str = "") -> T:
 
 def is_exact_replay(artefact: Artefact, environment: str) -> bool:
     """Return whether a replay in that environment repeats the run exactly, not just its faults."""
-    return environment == artefact.definition.environment == SimEnvironment.name
+    return environment == artefact.definition.environment and _follows_seed(environment)
+
+
+def _follows_seed(environment: str) -> bool:
+    return environment == SimEnvironment.name or environment in WRAPPERS
 
 
 def build_replay_test(artefact: Artefact, environment: str, number: int, aim_anew: bool = False) -> Test:
     """Return the test for replay `number`, counted from 0.
 
-    In the simulator, replay `number` uses the recorded seed plus `number`. Unless `is_exact_replay` holds, faults
+    Where the seed decides the run, it is the recorded one plus `number`. Unless `is_exact_replay` holds, faults
     follow the recorded schedule, and with `aim_anew` a fault that targeted the leader hits the current leader instead
     of the recorded node. A scenario is played again instead. In another environment, the options that only some
     environments have are reset.
     """
-    seed = artefact.seed + (number if environment == SimEnvironment.name else 0)
+    seed = artefact.seed + (number if _follows_seed(environment) else 0)
     test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)
     if is_exact_replay(artefact, environment):
         return test
+    if environment in WRAPPERS:
+        test = msgspec.structs.replace(test, tuning=fix_tuning(artefact.definition).tuning)
     schedule = tuple(
         msgspec.structs.replace(window, resolved=None if aim_anew else window.resolved) for window in artefact.schedule
     )
     if environment != test.environment:
-        defaults = {name: option.default for name, option in OPTIONS.items() if option.environments}
+        lacked = [name for name, option in OPTIONS.items() if option.environments]
+        if {environment, test.environment} & {*WRAPPERS}:  # a wrapper runs the same test
+            lacked = [name for name in lacked if environment not in OPTIONS[name].environments]
+        defaults = {name: OPTIONS[name].default for name in lacked}
         test = msgspec.structs.replace(test, environment=environment, **defaults)
     if artefact.scenario:
         return with_scenario(test, artefact.scenario)

@@ -21,6 +21,7 @@ from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError, needs_linux
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.run.faults import select_run_faults
+from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
 from splitbrain.harness.systems.support import declares
@@ -102,10 +103,9 @@ def create_environment(
         from splitbrain.harness.environments.docker.hosts import parse_container_hosts
 
         return AttachEnvironment(parse_container_hosts(test.hosts or ""), say, system, layers)
-    if test.environment == "local":
-        from splitbrain.harness.environments.local.environment import LocalEnvironment
-
-        return LocalEnvironment(test.nodes, say, system, directory, disk_megabytes, test.clock, layers)
+    if unwrap(test.environment) == "local":
+        local: Callable[..., Environment] = ENVIRONMENTS[test.environment]
+        return local(test.nodes, say, system, directory, disk_megabytes, test.clock, layers)
     if test.environment == "ssh":
         from splitbrain.harness.environments.ssh.environment import SshEnvironment
         from splitbrain.harness.environments.ssh.hosts import parse_ssh_hosts

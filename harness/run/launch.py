@@ -17,6 +17,7 @@ from splitbrain.harness.options import RANDOM_TUNING
 from splitbrain.harness.run.environment import create_environment
 from splitbrain.harness.run.first_start import run_first_starts
 from splitbrain.harness.run.runner import run
+from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.seeds import SEED_ATTRIBUTE
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.swarm import describe_profile
@@ -31,6 +32,20 @@ def run_test(
     test: Test,
     directory: RunDirectory,
     say: Say = lambda notice: None,
+    watch: Callable[[Environment], AbstractContextManager[None]] = lambda environment: nullcontext(),
+    issued: list[ScheduledOperation] | None = None,
+    repeats_failure: bool = True,
+) -> Results:
+    """Do what `run_here` does, unless the test's environment is a wrapper, which calls that in its own process."""
+    if test.environment in WRAPPERS:
+        return WRAPPERS[test.environment].run(test, directory, say)
+    return run_here(test, directory, say, watch, issued, repeats_failure)
+
+
+def run_here(
+    test: Test,
+    directory: RunDirectory,
+    say: Say,
     watch: Callable[[Environment], AbstractContextManager[None]] = lambda environment: nullcontext(),
     issued: list[ScheduledOperation] | None = None,
     repeats_failure: bool = True,

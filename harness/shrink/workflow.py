@@ -19,6 +19,7 @@ from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.replay.artefact import Artefact, build_replay_test
 from splitbrain.harness.replay.trust import with_code, with_sensitive_settings
 from splitbrain.harness.run.environment import choose
+from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.shrink.comparison import add_comparison
 from splitbrain.harness.shrink.original import RecordedFailure, to_original
 from splitbrain.harness.shrink.real_nodes.workflow import shrink_to_scenario
@@ -88,7 +89,7 @@ def _confirm_test(artefact: Artefact, request: Request) -> Test:
     """Return the recorded test for fresh clusters, with the code and settings of the user. Raises `UsageError`."""
     recorded = with_code(artefact.definition, request.system, request.workload)
     environment = choose(AUTO)[0] if request.environment == AUTO else request.environment
-    environment = environment or recorded.environment
+    environment = environment or unwrap(recorded.environment)
     if environment not in _ENVIRONMENTS:
         problem = f"{short(recorded.system)} is shrunk on fresh clusters, which --env {short(environment)} cannot start"
         raise UsageError(f"{problem}; use --env local or --env docker, or `splitbrain export --live` without shrinking")

@@ -147,6 +147,10 @@ def _list_listening_sockets() -> Iterator[tuple[int, IPv4Address | IPv6Address, 
         for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
             request = _REQUEST.pack(family, socket.IPPROTO_TCP, _LISTENING)
             kernel.sendto(encode_message(_SOCK_DIAG_BY_FAMILY, DUMP, request), (0, 0))
-            for reply in receive_dump(kernel):
+            try:
+                replies = list(receive_dump(kernel))
+            except FileNotFoundError:
+                raise OSError("the kernel cannot list TCP sockets: load its module tcp_diag") from None
+            for reply in replies:
                 port, address, inode = _SOCKET.unpack_from(reply)
                 yield int.from_bytes(port, "big"), ip_address(address[:size]), inode

@@ -172,10 +172,14 @@ class LocalEnvironment(AgentEnvironment):
         return await super()._execute(node, command, stdin, timeout_s)
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
+        log = Path(self._locations[node].directory, "agent.log")
+        return await asyncio.to_thread(PipeChannel, [*self._command_prefix(node), *command], log)
+
+    def _command_prefix(self, node: Node) -> list[str]:
+        """Return the words that run a command in the node's namespaces."""
         assert self._networks is not None
-        location = self._locations[node]
-        prefix = [*self._networks.command_prefix(location.address), *self._private_tmps[node].command_prefix()]
-        return await asyncio.to_thread(PipeChannel, [*prefix, *command], Path(location.directory, "agent.log"))
+        network = self._networks.command_prefix(self._locations[node].address)
+        return [*network, *self._private_tmps[node].command_prefix()]
 
     async def _mount_disk(self, data: str, megabytes: int) -> None:
         """Mount a tmpfs, visible only in the namespace; the kernel removes it with the namespace."""

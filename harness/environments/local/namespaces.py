@@ -55,6 +55,11 @@ def is_inside() -> bool:
     return os.environ.get(_NAMESPACE_VARIABLE) == _network_namespace()
 
 
+def adopt() -> None:
+    """Declare that the namespaces of this process are private, so that runs may change them."""
+    os.environ |= {**_child_environment(), _NAMESPACE_VARIABLE: _network_namespace()}
+
+
 def why_unavailable() -> str | None:
     """Return in one line why this machine cannot provide such a namespace, with the next step; None if it can."""
     import shutil  # imported lazily: every run calls `is_inside`, and most need nothing else
@@ -127,7 +132,7 @@ def enter(argv: Sequence[str]) -> int | None:
     if command := os.fork():
         os._exit(_wait_as_init(read_end, command))
     os.close(read_end)
-    os.environ |= {**_child_environment(), _NAMESPACE_VARIABLE: _network_namespace()}
+    adopt()
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     return None
 

@@ -1,0 +1,196 @@
+"""Run a test in the guest, and save what comes back as an ordinary run; see `run.wrapper`."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import tarfile
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Event
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness import untrusted
+from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.definition import format_command
+from splitbrain.harness.environments.digest import Digest
+from splitbrain.harness.environments.temporary import scratch_directory
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.explore.profiles import POINT_PROFILES
+from splitbrain.harness.nemesis.player import estimate_longest_round_s
+from splitbrain.harness.run import violation_marker
+from splitbrain.harness.run.environment import require_possible
+from splitbrain.harness.run.launch import settle_timeouts
+from splitbrain.harness.run.runner import save_results
+from splitbrain.harness.run.wrapper import Inspected, Inspection, Wrapper
+from splitbrain.harness.store import ARTEFACT, CLIENT_LOG, DEFINITION, RESULTS, RunDirectory, Say, save
+from splitbrain.harness.stored_runs.logs import list_logs
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.checks import sum_check_timeouts
+from splitbrain.harness.test import Test
+from splitbrain.harness.vm import machine, mailbox
+from splitbrain.harness.vm.contents import Contents
+from splitbrain.harness.vm.image import checksum, ensure_image
+from splitbrain.harness.vm.survey import Needs, normalize, survey
+
+_REPORT_INTERVAL_S = 10.0
+_NOT_FOUND = r"(?i)no such file|not found|NotFound|NoSuchFile|cannot (open|find)|unable to access|is not installed"
+
+
+class _Outcome(NamedTuple):
+    """`answer` is what the guest said last: empty, unless it stopped for an inspection."""
+
+    needs: Needs
+    versions: Mapping[str, str]
+    answer: str
+    results: bytes
+
+
+class VirtualMachine:
+    inner = "local"
+    slowdown = 8.0
+
+    def run(self, test: Test, directory: RunDirectory, say: Say) -> Results:
+        require_possible(test)
+        test = settle_timeouts(test, test.new_system())
+        save(directory.definition, test)
+        directory.history.touch()
+        if test.profile in POINT_PROFILES:
+            say("the store's record of crash points is not used, so that the seed alone decides the run")
+        outcome = _execute(test, directory.path, say)
+        if not outcome.results:
+            raise EnvironmentFailure("the harness in the guest ended without results")
+        path = msgspec.json.encode(str(directory.path))[1:-1]
+        results = untrusted.decode(directory.results, outcome.results.replace(mailbox.RUN.encode(), path), Results)
+        results = replace(
+            _account_for_missing_files(results, directory.path, outcome.needs),
+            digest=_compute_digest(directory),
+            versions=outcome.versions,
+            version=test.version,
+            command=format_command(test, str(directory.path)),
+            tested=test.tested,
+            spellings=test.spellings(),
+        )
+        if results.verdict is Verdict.INVALID:
+            violation_marker.write(directory.path, violation_marker.CheckState.VIOLATION)
+        save_results(
+            test, results, msgspec.json.Decoder(Event).decode_lines(directory.history.read_bytes()), directory, say
+        )
+        return results
+
+    def inspect(self, test: Test, inspection: Inspection, files: Path, say: Say) -> Inspected:
+        outcome = _execute(settle_timeouts(test, test.new_system()), files, say, inspection)
+        stopped_ns, status = msgspec.json.decode(outcome.answer) if outcome.answer else (None, None)
+        return Inspected(stopped_ns, status, outcome.versions)
+
+
+VM: Wrapper = VirtualMachine()
+
+
+def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = None) -> _Outcome:
+    """Run the guest, and copy its files. Raises the `UsageError` or `EnvironmentFailure` that ended its harness."""
+    needs = survey(normalized := normalize(test))
+    image = ensure_image(needs, say)
+    if needs.variables:
+        say(f"of the shell's variables, the guest gets {', '.join(needs.variables)}")
+    patience_s = test.time_limit_s + 2 * sum(test.timeouts) + test.check_limit_s + estimate_longest_round_s(test.steps)
+    job = mailbox.Job(
+        normalized, needs.directory, needs.variables, patience_s + sum_check_timeouts(SYSTEMS.find(test.system))
+    )
+    say(f"{test.name}, seed {test.seed}: {test.time_limit_s:g} s")
+    try:
+        with scratch_directory() as scratch, (scratch / "mailbox").open("wb") as box:
+            box.write(mailbox.TIME.pack(inspection.monotonic_ns if inspection else mailbox.NEVER))
+            mailbox.write(box, mailbox.JOB, job)
+            if inspection is not None:
+                _write_inspection(box, inspection, needs)
+            box.flush()
+            shutil.copyfile(image.directory / "snapshot", scratch / "snapshot")  # loading it writes to it
+            with machine.start_guest(image.directory, scratch) as guest:
+                guest.transfer_snapshot("loadvm")
+                said = _follow(guest, files, say)
+            for line in (scratch / "console").read_text(errors="replace").splitlines():
+                say(line)  # what the adapter has printed
+            (saved := scratch / RESULTS).touch()
+            with (scratch / "mailbox").open("rb") as returned:
+                mailbox.unpack(returned, files, {name: scratch / name for name in (DEFINITION, RESULTS, ARTEFACT)})
+            results = saved.read_bytes()
+    except (OSError, ValueError, msgspec.DecodeError) as error:
+        raise EnvironmentFailure(f"files cannot be exchanged with the guest: {error}") from None
+    if problem := said.get("refused") or said.get("failed"):
+        _refuse_missing_files(problem, needs)
+        raise UsageError(problem) if "refused" in said else EnvironmentFailure(problem)
+    inputs = {"options": checksum(normalized), "working directory": checksum(needs.directory)}
+    # So short a checksum does not give a password away.
+    inputs["variables"] = " ".join([*needs.variables, checksum(needs.variables)[:3]]) if needs.variables else "none"
+    return _Outcome(needs, {**image.versions, **inputs}, said["done"], results)
+
+
+def _follow(guest: machine.Machine, files: Path, say: Say) -> dict[mailbox.Kind, str]:
+    """Show the guest's notices and progress until it is done. Return its first message of each kind."""
+    said: dict[mailbox.Kind, str] = {}
+    reported_s = time.monotonic()
+    for kind, text in guest.run():
+        said.setdefault(kind, shown := text.replace(mailbox.RUN, str(files)))
+        if kind == "done":
+            break
+        if kind == "lost":
+            raise EnvironmentFailure(f"the guest's files cannot be copied: {text}; if they reach 1 GB, use --drop-data")
+        if kind == "notice":
+            say(shown)
+        elif kind == "progress" and text and time.monotonic() - reported_s > _REPORT_INTERVAL_S:
+            reported_s = time.monotonic()
+            say(f"{text} s have passed in the guest")
+    return said
+
+
+def _write_inspection(box: BinaryIO, inspection: Inspection, needs: Needs) -> None:
+    """Write the command and its programs. In the image, they would change the past."""
+    contents = Contents()
+    contents.add_shell(inspection.command, "/")
+    contents.complete()
+    mailbox.write(box, mailbox.INSPECTION, (inspection, sorted(contents.program_directories), contents.generated))
+    box.seek(mailbox.ARCHIVE)
+    with tarfile.open(fileobj=box, mode="w|") as archive:
+        for path in sorted(contents.paths - {"/", *needs.paths}):
+            archive.add(path, recursive=False)
+    if box.tell() > mailbox.SIZE:
+        raise UsageError("--exec: the files that the command names exceed 1 GB; name fewer")
+
+
+def _compute_digest(directory: RunDirectory) -> str:
+    digest = Digest()
+    for path in [directory.history, *list_logs(directory.path)]:
+        digest.add(path.read_bytes())
+    return digest.text()
+
+
+def _account_for_missing_files(results: Results, run: Path, needs: Needs) -> Results:
+    """A node that lacks one of its files is not the user's system, and no verdict may blame it or rest on it unsaid."""
+    logs = [*list_logs(run), *untrusted.node_files(run, CLIENT_LOG)]
+    text = "\n".join([*(log.read_text(errors="replace") for log in logs), *(each.error for each in results.errors)])
+    doubts = [f"{each.reason}\n{each.detail}" for each in results.checks.values() if each.verdict is not Verdict.VALID]
+    _refuse_missing_files("\n".join([*doubts, text if results.verdict is Verdict.UNKNOWN else ""]), needs)
+    warning = describe_missing_files(text, needs)
+    return replace(results, warnings={**results.warnings, "missing files": warning}) if warning else results
+
+
+def _refuse_missing_files(text: str, needs: Needs) -> None:
+    if problem := describe_missing_files(text, needs):
+        raise UsageError(f"--env vm: {problem}")
+
+
+def describe_missing_files(text: str, needs: Needs) -> str | None:
+    """Name the files that error messages in the text ask for, and that this machine has but the guest has not."""
+    lines = "\n".join(line for line in text.splitlines() if re.search(_NOT_FOUND, line))
+    bare = re.findall(r"([\w.+-]+)(?=: (?:command )?not found| is not installed|'\s*$)", lines, re.MULTILINE)
+    names = [*re.findall(r"(?<![\w./])/[\w./+@-]*\w", lines), *(shutil.which(name) or name for name in bare)]
+    paths = {os.path.realpath(name) for name in names if os.path.exists(name)} - {*needs.paths, *needs.generated}
+    missing = sorted(path for path in paths if not re.match(r"/(proc|sys|dev|run)/|/tmp$", path))
+    return f"the guest lacks {', '.join(missing[:5])}; add that to the adapter's `extra_files`" if missing else None

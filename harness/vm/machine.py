@@ -1,0 +1,170 @@
+"""Start and control QEMU: one core whose clock counts instructions, and no device that brings in the host's timing."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import socket
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.environments.temporary import scratch_directory
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.tether import kill_group, tether
+from splitbrain.harness.vm import mailbox, tools
+
+CLOCK = "shift=0,sleep=off,align=off,rr=record,rrfile=/dev/null"
+"""Recording makes QEMU's main loop and the CPU take turns. Otherwise they race to advance an idle guest's clock."""
+KNOWN_VERSIONS = "use QEMU 7.2 or 10.0"
+SILENCE_S = 120.0
+"""A guest reports several times per second of its clock. If it says nothing for this long, it hangs."""
+
+_CPU = "Westmere,+xsave,+avx,+avx2,+fma,+f16c,+bmi1,+bmi2,+abm,+movbe"
+"""x86-64-v3, without RDRAND, whose state is not part of a snapshot."""
+_KERNEL_OPTIONS = (
+    "console=ttyS0 quiet panic=-1 nokaslr norandmaps mitigations=off init_on_alloc=0 audit=0 cryptomgr.notests "
+    "no_timer_check tsc=reliable tsc_early_khz=1000000 clocksource=tsc noautogroup sysctl.vm.panic_on_oom=1 "
+    "nowatchdog sysctl.kernel.sched_rt_runtime_us=-1"
+)
+"""With `norandmaps`, QEMU need not translate a program again for each of its processes."""
+_MEMORY_VARIABLE = "SPLITBRAIN_VM_MEGABYTES"
+_POLL_S = 0.01
+
+
+class Machine:
+    """A QEMU process with its files in `directory`. Methods raise `EnvironmentFailure`."""
+
+    def __init__(self, process: subprocess.Popen[bytes], monitor: socket.socket, directory: Path) -> None:
+        self._process, self._monitor, self._directory = process, monitor, directory
+
+    def ask(self, command: str, **arguments: object) -> Any:  # noqa: ANN401 - JSON
+        """Send a command of the QEMU Machine Protocol, and return its result."""
+        try:
+            self._monitor.sendall(json.dumps({"execute": command, "arguments": arguments}).encode())
+            with self._monitor.makefile("rb", buffering=0) as lines:
+                for reply in map(json.loads, lines):
+                    if "error" in reply:
+                        raise EnvironmentFailure(f"QEMU refused {command}: {reply['error']['desc']}")
+                    if "return" in reply:
+                        return reply["return"]
+        except OSError as error:
+            raise self._explain(f"QEMU does not answer ({error})") from None
+        raise self._explain("QEMU has exited")
+
+    def transfer_snapshot(self, verb: str) -> None:
+        """Do `savevm` or `loadvm`, without the image and the mailbox. `migrate` would abort a QEMU that records."""
+        self.ask("migrate-set-capabilities", capabilities=[{"capability": "x-ignore-shared", "state": True}])
+        if error := self.ask("human-monitor-command", **{"command-line": f"{verb} booted"}):
+            raise EnvironmentFailure(f"QEMU's {verb} failed: {short(error, 200)}; delete {tools.cache_directory()}")
+
+    def run(self) -> Iterator[mailbox.Message]:
+        """Let the guest run, and yield its messages."""
+        self.ask("cont")
+        line, silence_s = b"", 0.0  # counted and not measured, since this process may be suspended
+        with (self._directory / "messages").open("rb") as messages:
+            while silence_s < SILENCE_S:
+                if (line := line + messages.readline()).endswith(b"\n"):
+                    yield msgspec.json.decode(line, type=mailbox.Message)
+                    line, silence_s = b"", 0.0
+                elif self._process.poll() is not None:
+                    raise self._explain("the virtual machine has stopped")
+                else:
+                    time.sleep(_POLL_S)
+                    silence_s += _POLL_S
+        raise self._explain(f"the virtual machine hangs: it has been silent for {SILENCE_S:g} s")
+
+    def _explain(self, problem: str) -> EnvironmentFailure:
+        text = (self._directory / "console").read_text(errors="replace")
+        if "Out of memory" in text:
+            return EnvironmentFailure(f"the guest's {read_megabytes()} MB of memory are full; raise {_MEMORY_VARIABLE}")
+        lines = re.sub(r"(?s)(Kernel panic[^\n]*).*", r"\1", text).strip().splitlines()[-3:]
+        return EnvironmentFailure(f"{problem}; its last output: {short(' / '.join(lines), 600)}" if lines else problem)
+
+
+def read_megabytes() -> int:
+    text = os.environ.get(_MEMORY_VARIABLE) or "3072"
+    if not re.fullmatch(r"[0-9]{3,6}", text):
+        raise UsageError(f"{_MEMORY_VARIABLE}={short(text)}: must be a number of megabytes, such as 8192")
+    return int(text)
+
+
+@contextmanager
+def _start(directory: Path, options: Sequence[str], clock: str = CLOCK) -> Iterator[Machine]:
+    ours, theirs = socket.socketpair()
+    command, keywords = tether([
+        *tools.command(tools.QEMU), "-nodefaults", "-no-user-config", "-display", "none", "-nic", "none", "-S",
+        "-no-reboot", "-machine", "pc-i440fx-7.2,nvdimm=on,smm=off,vmport=off,i8042=off,hpet=off", "-cpu", _CPU,
+        "-accel", "tcg,thread=single,tb-size=1024", "-icount", clock, "-rtc", "clock=vm,base=2030-01-01T00:00:00",
+        "-seed", "1", "-chardev", f"socket,id=qmp,fd={theirs.fileno()}", "-mon", "qmp,mode=control", *options,
+    ])  # fmt: skip
+    keywords["pass_fds"].append(theirs.fileno())
+    with theirs, (directory / "console").open("ab") as log:
+        process = subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **keywords)
+    try:
+        ours.settimeout(SILENCE_S)
+        (machine := Machine(process, ours, directory)).ask("qmp_capabilities")
+        yield machine
+    finally:
+        kill_group(process.pid)
+        process.wait()
+        ours.close()
+
+
+@contextmanager
+def start_guest(image: Path, directory: Path) -> Iterator[Machine]:
+    """Yield a paused machine. `directory` has the files `snapshot` and `mailbox`, which alone the guest can change."""
+    (directory / "image").symlink_to(image)
+    os.truncate(directory / "mailbox", mailbox.SIZE)
+    root = f"mem-path=image/root,size={(image / 'root').stat().st_size},readonly=on"
+    options = [
+        "-m", f"{read_megabytes()}M,slots=2,maxmem={read_megabytes() + (32 << 10)}M",
+        "-kernel", "image/kernel", "-initrd", "image/initrd", "-append", _KERNEL_OPTIONS,
+        "-object", f"memory-backend-file,id=root,share=on,{root}", "-device", "nvdimm,memdev=root,unarmed=on",
+        "-object", f"memory-backend-file,id=mailbox,share=on,mem-path=mailbox,size={mailbox.SIZE}",
+        "-device", "nvdimm,memdev=mailbox", "-drive", "if=none,format=qcow2,file=snapshot,cache=unsafe",
+        "-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console", "-serial", "file:messages",
+    ]  # fmt: skip
+    with _start(directory, options) as machine:
+        yield machine
+
+
+_NAPS = 4096
+_NAP_FIRMWARE = bytes.fromhex(
+    "bc0070 66c70620003b0000f0"  # set up a stack, and point interrupt 8 at the `iret` below
+    "b013e620 b008e621 b003e621 b0fee621"  # let the interrupt controller pass only the timer
+    "b014e643 b90010"  # make that periodic, and repeat _NAPS times:
+    "b040e640"  # restart it with 54 us, which wakes QEMU's main loop
+    "89cb 81e3ff0f 4b 79fd"  # count down from the number of this nap, so that some naps begin as that loop runs
+    "fb f4 0f31 e6e9 e2eb"  # halt until the interrupt, and print the low byte of the time stamp counter
+    "fa ebfe"  # at the end, spin
+    "cf"  # iret
+)
+"""Code for real mode, which spares the test the boot of a kernel."""
+
+
+def is_deterministic(clock: str = CLOCK) -> bool:
+    """Return whether a guest that keeps going idle wakes at the same times twice, while QEMU's main loop is busy."""
+    return _time_naps(clock) == _time_naps(clock)
+
+
+def _time_naps(clock: str) -> bytes:
+    with scratch_directory() as directory:
+        reset_vector = bytes.fromhex("ea000000f0").ljust(16)  # jump to the beginning
+        (directory / "firmware").write_bytes(_NAP_FIRMWARE.ljust(0xFFF0) + reset_vector)
+        with _start(
+            directory, ["-cpu", "qemu64,-apic", "-bios", "./firmware", "-debugcon", "file:naps"], clock
+        ) as machine:
+            deadline = time.monotonic() + SILENCE_S
+            while (directory / "naps").stat().st_size < _NAPS:
+                if time.monotonic() > deadline:
+                    raise EnvironmentFailure(f"QEMU did not finish the test of its clock in {SILENCE_S:g} s")
+                machine.ask("cont")
+        return (directory / "naps").read_bytes()

@@ -1,0 +1,225 @@
+"""Find what a test needs in the guest, by asking its adapter about an imaginary cluster.
+
+That happens in a new process: what this one has imported must not count, and the adapter may remember being asked.
+"""
+
+from __future__ import annotations
+
+import glob
+import grp
+import os
+import pwd
+import re
+import shutil
+import site
+import subprocess
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from inspect import getfile
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.harness.agent.libfaketime import find_library
+from splitbrain.harness.environments.clock_modes import LIBFAKETIME
+from splitbrain.harness.environments.temporary import scratch_directory
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.registry import OpenRegistry
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.commands import (
+    ask_adapter,
+    read_setup_commands,
+    read_start_commands,
+    read_upgraded_commands,
+)
+from splitbrain.harness.test import Test
+from splitbrain.harness.vm.contents import Contents, walk
+from splitbrain.harness.vm.imports import find_interpreter
+from splitbrain.harness.vm.tools import SYSTEM_PATH
+from splitbrain.harness.workloads import WORKLOADS
+
+_BASE_PROGRAMS = (
+    *("sh", "bash", "env", "mount", "unshare", "nsenter", "cp", "tar", "mke2fs", "ldconfig"),
+    *(f"ip{version}tables{verb}" for version in ("", "6") for verb in ("", "-save", "-restore")),
+)
+_BASE_FILES = (
+    *("/bin/sh", "/etc/protocols", "/etc/ld.so.conf*", "/usr/lib/locale/C.utf8"),
+    *(f"{lib}/{name}" for lib in ("/usr/lib*", "/usr/lib/x86_64-*") for name in ("xtables", "libgcc_s.so.1")),
+)
+_SESSION_VARIABLES = r"_|(OLD)?PWD|HOME|USER|LOGNAME|HOSTNAME|SHELL|SHLVL|TERM|TMPDIR|LANG|SPLITBRAIN_\w+|PYTEST_\w+"
+_SEARCH_PATHS = ("PYTHONPATH", "LD_LIBRARY_PATH")
+_TIMEOUT_S = 300.0
+
+
+class Needs(msgspec.Struct, frozen=True):
+    """See `Contents`. The harness starts in `directory`. It gets the `search_paths`, and `variables` of the shell."""
+
+    paths: list[str]
+    generated: dict[str, str]
+    named: list[str]
+    pythons: list[str]
+    search_paths: dict[str, str]
+    variables: dict[str, str]
+    directory: str = "/"
+
+
+def normalize(test: Test) -> Test:
+    """Return the test as the guest gets it: the same whether it was typed, in any directory, or read from a file."""
+    system, workload = _locate(SYSTEMS, test.system), _locate(WORKLOADS, test.workload)
+    encoded = msgspec.json.encode(replace(test, system=system, workload=workload, version=""))
+    return msgspec.json.decode(encoded, type=Test)
+
+
+def _locate(registry: OpenRegistry[Any], name: str) -> str:
+    file, colon, attribute = registry.equivalent_names(name)[0].partition(":")
+    return f"{Path(file).resolve()}{colon}{attribute}" if file.endswith(".py") else name
+
+
+def survey(test: Test) -> Needs:
+    """Return the needs of a normalized test, which keeps this directory only if that matters. Raises `UsageError`."""
+    here = _survey_in(test, Path.cwd())
+    with suppress(UsageError):
+        if (test.system in SYSTEMS and test.workload in WORKLOADS and not test.client) or here == _survey_in(test, "/"):
+            return here
+    return replace(here, directory=str(Path.cwd()))
+
+
+def _survey_in(test: Test, directory: str | Path) -> Needs:
+    with scratch_directory() as scratch:
+        command = [find_interpreter(), "-P", "-m", __name__, str(scratch.resolve())]
+        try:
+            subprocess.run(
+                command,
+                input=msgspec.json.encode(test),
+                capture_output=True,
+                cwd=directory,
+                env={**os.environ, "TMPDIR": str(scratch)},  # the guest creates its own temporary files
+                timeout=_TIMEOUT_S,
+                check=True,
+            )
+        except subprocess.CalledProcessError as error:
+            last_line = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise UsageError(last_line.split(": ", 1)[-1]) from None
+        except subprocess.TimeoutExpired:
+            raise UsageError(f"--system {test.system}: it did not describe its nodes in {_TIMEOUT_S:g} s") from None
+        return msgspec.json.decode((scratch / "needs.json").read_bytes(), type=Needs)
+
+
+def _collect(test: Test, scratch: str) -> Needs:
+    contents, loaded = Contents(), set(sys.modules)
+    opened: list[object] = []
+    sys.addaudithook(lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & 3 else ()))
+    system, _ = test.new_system(), test.new_workload()
+    _add_nodes(contents, system, test, scratch)
+    for file in [os.path.abspath(file) for file in opened if isinstance(file, str | Path)]:
+        if os.path.isfile(file) and not file.endswith(".py") and "-info/" not in file and contents.add(file):
+            contents.named.add(file)
+    contents.modules |= {"splitbrain", *(set(sys.modules) - loaded)}
+    contents.python_path += sys.path
+    for name in (test.system, test.workload):
+        if (file := name.partition(":")[0]).endswith(".py"):
+            contents.add_program(file, "/")
+    if (client := test.client_command) is not None:
+        contents.add_command(client.words, client.directory or str(Path.cwd()))
+    _add_extra_files(contents, system)
+    contents.add_program(find_interpreter(), "/")
+    base = [shutil.which(name, path=SYSTEM_PATH) for name in _BASE_PROGRAMS]
+    base += [path for pattern in _BASE_FILES for path in glob.glob(pattern)]
+    base += [str(find_library() or "")] if test.clock == LIBFAKETIME else []
+    for path in filter(None, base):
+        contents.add_tree(path)
+    contents.complete(system.packages)
+    return _summarize(contents, os.path.dirname(scratch))
+
+
+def _add_nodes(contents: Contents, system: System, test: Test, scratch: str) -> None:
+    nodes = [
+        NodeLocation(name, f"192.0.2.{number}", system.port, f"{scratch}/{number}", find_interpreter())
+        for number, name in enumerate(test.nodes, 1)
+    ]
+    for node in nodes:
+        os.makedirs(node.data)
+        variables: Mapping[str, str] = ask_adapter(system, "variables", node, nodes)
+        contents.python_path += filter(None, variables.get("PYTHONPATH", "").split(":"))
+        for library in (Path(each) for each in variables.get("LD_LIBRARY_PATH", "").split(":") if each[:1] == "/"):
+            for file in library.glob("*.so*"):
+                contents.add(file)
+        files = ask_adapter(system, "files", node, nodes)
+        for name, text in files.items():
+            Path(node.directory, os.path.basename(name)).write_text(str(text))
+        for text in [*files.values(), *variables.values()]:
+            contents.add_shell(str(text), node.directory, is_script=False)
+        commands = [*read_setup_commands(system, node, nodes), *read_start_commands(system, node, nodes).values()]
+        with suppress(UsageError):  # most have no second version
+            commands += read_upgraded_commands(system, node, nodes).values()
+        for command in [*commands, [f"./{os.path.basename(name)}" for name in files]]:
+            contents.add_command(command, node.directory, variables.get("PATH"))
+
+
+def _add_extra_files(contents: Contents, system: System) -> None:
+    where, entries = f"--system {system.name}: extra_files", system.extra_files
+    if not isinstance(entries, list | tuple) or not all(isinstance(entry, str | Path) and entry for entry in entries):
+        raise UsageError(f"{where} must be a list of paths, not {short(repr(entries))}")
+    owner = next(cls for cls in type(system).__mro__ if "extra_files" in vars(cls))
+    home = Path(getfile(type(system) if owner is System else owner)).parent
+    for entry in entries:
+        pattern = home / os.path.expanduser(entry)
+        if not (matches := [str(pattern)] if os.path.exists(pattern) else glob.glob(str(pattern), recursive=True)):
+            if not shutil.which(entry):
+                raise UsageError(f"{where}: {pattern} does not exist; build or install it, or remove the entry")
+            contents.add_program(str(entry), "/")
+        for match in map(Path, matches):
+            if Path.home().is_relative_to(match.resolve()):
+                raise UsageError(f"{where}: {match} would copy your home directory; name only what the test needs")
+            for path in walk(match):
+                if contents.add(path) is None and path == match:
+                    raise UsageError(f"{where}: {path} cannot be copied; name a readable file or directory")
+                contents.add_program(str(path), "/")
+
+
+def _summarize(contents: Contents, scratch: str) -> Needs:
+    text = "\n".join(contents.texts)
+    used = set(re.findall(r"""(?:["']|\$\{?)(\w+)""", text)) - {"PATH", *_SEARCH_PATHS}
+    variables = {
+        name: os.environ[name] for name in sorted(used & {*os.environ}) if not re.fullmatch(_SESSION_VARIABLES, name)
+    }
+    paths = {path for path in contents.paths if not path.startswith(scratch)}
+    # The parents of the scratch directory vary with TMPDIR.
+    for parent in map(str, Path(scratch).parents):
+        paths -= set() if any(path.startswith(f"{parent}/") for path in paths) else {parent}
+    programs = [each for each in _split("PATH") if each in contents.program_directories - {*SYSTEM_PATH.split(":")}]
+    search = {
+        name: ":".join(each for each in _split(name) if os.path.realpath(each) in paths) for name in _SEARCH_PATHS
+    }
+    search |= {
+        "PATH": ":".join([*programs, SYSTEM_PATH]),
+        "PYTHONUSERBASE": site.getuserbase() * (site.USER_SITE in paths),
+    }
+    # Debian names the account of a server like its files.
+    words = {"root", "nobody", *re.findall(r"[\w-]+", text), *(os.path.basename(path) for path in paths)}
+    users = [user for user in pwd.getpwall() if user.pw_name in words]
+    groups = [group for group in grp.getgrall() if any(group.gr_gid == user.pw_gid for user in users)]
+    accounts = {
+        "/etc/passwd": "".join(
+            f"{user.pw_name}:x:{user.pw_uid}:{user.pw_gid}::{user.pw_dir}:/bin/sh\n" for user in users
+        ),
+        "/etc/group": "".join(f"{group.gr_name}:x:{group.gr_gid}:\n" for group in groups),
+    }
+    named = sorted({os.path.realpath(path) for path in contents.named} & paths)
+    search = {name: value for name, value in search.items() if value}
+    return Needs(sorted(paths), contents.generated | accounts, named, sorted(contents.pythons), search, variables)
+
+
+def _split(variable: str) -> list[str]:
+    return list(dict.fromkeys(os.path.abspath(each) for each in os.environ.get(variable, "").split(":") if each))
+
+
+if __name__ == "__main__":
+    answer = _collect(msgspec.json.decode(sys.stdin.buffer.read(), type=Test), sys.argv[1])
+    Path(sys.argv[1], "needs.json").write_bytes(msgspec.json.encode(answer))

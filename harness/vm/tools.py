@@ -1,0 +1,159 @@
+"""Find QEMU, the guest's kernel and the programs that build an image.
+
+On Debian, missing packages are unpacked into the cache. That needs no root, and leaves the machine's /boot alone.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import platform
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
+from splitbrain.harness.store import Say
+
+QEMU = "qemu-system-x86_64"
+SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+KERNEL_VARIABLE = "SPLITBRAIN_VM_KERNEL"
+KERNEL_HINT = f"set {KERNEL_VARIABLE} to a readable ROOT/boot/vmlinuz-VERSION that has ROOT/lib/modules/VERSION"
+PACKAGES = {QEMU: "qemu-system-x86", "qemu-img": "qemu-utils", "mkfs.erofs": "erofs-utils", "busybox": "busybox-static"}
+_KERNEL_PACKAGE = "linux-image-cloud-amd64"
+_COPIED_PROGRAMS = {"iptables": "iptables", "nsenter": "util-linux", "mke2fs": "e2fsprogs", "tar": "tar"}
+_TIMEOUT_S = 900.0
+
+
+def cache_directory() -> Path:
+    return Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "splitbrain", "vm").absolute()
+
+
+def ensure_cached(name: str, build: Callable[[Path], None]) -> Path:
+    """Return a directory of the cache, which `build` fills if it is new. Parallel runs wait for one of them."""
+    path, draft = cache_directory() / name, cache_directory() / "draft"
+    try:
+        if not path.exists():
+            path.parent.mkdir(0o700, parents=True, exist_ok=True)
+            with (path.parent / "lock").open("w") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)  # each step of its holder has a timeout
+                shutil.rmtree(draft, ignore_errors=True)
+                if not path.exists():
+                    draft.mkdir()
+                    build(draft)
+                    draft.rename(path)
+        os.utime(path)
+    except OSError as error:
+        raise UsageError(f"--env vm: {path} cannot be built: {error}; XDG_CACHE_HOME can name another place") from None
+    return path
+
+
+def call(*command: str | Path, cwd: Path | None = None, env: Mapping[str, str] | None = None) -> bytes:
+    """Return the output of a program. Raises `EnvironmentFailure`."""
+    try:
+        done = subprocess.run(command, input=b"", capture_output=True, cwd=cwd, env=env, timeout=_TIMEOUT_S, check=True)
+    except (subprocess.SubprocessError, OSError) as error:
+        reason = (getattr(error, "stderr", None) or b"").decode(errors="replace").strip().rpartition("\n")[2]
+        raise EnvironmentFailure(f"{Path(command[0]).name} failed: {short(reason or str(error), 300)}") from None
+    return done.stdout
+
+
+def find_program(name: str) -> str | None:
+    """Return the path of one of `PACKAGES`. An unpacked one comes first, so that an upgrade does not change replays."""
+    root = cache_directory() / "tools"
+    path = shutil.which(name, path=f"{root}/usr/bin:{root}/bin:{os.environ.get('PATH', '')}:{SYSTEM_PATH}")
+    needs_libraries = name == "busybox" and path and b"/ld-linux" in Path(path).read_bytes()[:4096]
+    return None if needs_libraries else path  # it runs before the image is mounted
+
+
+def command(name: str) -> list[str]:
+    """Return the words that start one of `PACKAGES`."""
+    root, path = cache_directory() / "tools", find_program(name) or name
+    if not Path(path).is_relative_to(root):
+        return [path]
+    libraries = f"{root}/usr/lib/x86_64-linux-gnu"
+    variables = [f"LD_LIBRARY_PATH={libraries}:{root}/lib/x86_64-linux-gnu", f"QEMU_MODULE_DIR={libraries}/qemu"]
+    firmware = ["-L", f"{root}/usr/share/qemu", "-L", f"{root}/usr/share/seabios"] if name == QEMU else []
+    return ["env", *variables, path, *firmware]
+
+
+def find_kernel() -> Path | None:
+    named = os.environ.get(KERNEL_VARIABLE)
+    return Path(named).resolve() if named else next(cache_directory().glob("kernel/boot/vmlinuz-*"), None)
+
+
+def find_modules(kernel: Path) -> Path | None:
+    places = (
+        kernel.parent.parent / lib / "modules" / kernel.name.removeprefix("vmlinuz-") for lib in ("lib", "usr/lib")
+    )
+    return next(filter(Path.is_dir, places), None)
+
+
+def read_qemu_version() -> str:
+    return call(*command(QEMU), "--version").decode().partition("\n")[0].removeprefix("QEMU emulator version ")
+
+
+def why_unavailable() -> str | None:
+    """Return what is missing and cannot be downloaded, with the next step."""
+    if platform.machine() != "x86_64":
+        return f"the guest runs this machine's programs, which must be for x86-64 and not {platform.machine()}"
+    kernel, is_debian = find_kernel(), _is_debian()
+    missing = [package for name, package in _COPIED_PROGRAMS.items() if not shutil.which(name, path=SYSTEM_PATH)]
+    if missing := missing + ([] if is_debian else _list_missing()):
+        return f"install the packages {' '.join(missing)}"
+    if kernel is None:
+        return None if is_debian else f"there is no kernel for the guest: {KERNEL_HINT}"
+    return None if is_usable(kernel) else f"{kernel} cannot be used: {KERNEL_HINT}"
+
+
+def is_usable(kernel: Path) -> bool:
+    return os.path.isfile(kernel) and os.access(kernel, os.R_OK) and find_modules(kernel) is not None
+
+
+def _is_debian() -> bool:
+    try:
+        return platform.freedesktop_os_release()["ID"] == "debian"
+    except OSError:
+        return False
+
+
+def _list_missing() -> list[str]:
+    return [package for name, package in PACKAGES.items() if not find_program(name)]
+
+
+def ensure_tools(say: Say) -> Path:
+    """Download what is missing, and return the kernel. Raises `UsageError` or `EnvironmentFailure`."""
+    if reason := why_unavailable():
+        raise UsageError(f"--env vm: {reason}")
+    if _list_missing():
+        ensure_cached("tools", lambda root: _unpack(_list_missing(), "*.deb", root, say))
+    if find_kernel() is None:
+        ensure_cached("kernel", lambda root: _unpack([_KERNEL_PACKAGE], "linux-*.deb", root, say))
+    if _list_missing() or (kernel := find_kernel()) is None:
+        raise UsageError(f"--env vm: {cache_directory()} is incomplete; delete it")
+    return kernel
+
+
+def _unpack(packages: list[str], pattern: str, root: Path, say: Say) -> None:
+    """Download packages and the dependencies that this machine lacks, and unpack those that match the pattern."""
+    say(f"downloading Debian's {', '.join(packages)} to {cache_directory()}; nothing is installed")
+    state = root / "apt"
+    for name in ("lists", "archives"):
+        (state / name / "partial").mkdir(parents=True)
+    # Installed parts of QEMU or of a kernel would be left out, or conflict with the new ones.
+    installed = Path("/var/lib/dpkg/status").read_bytes().split(b"\n\n")
+    libraries = (
+        re.sub(rb"\n(Pre-)?Depends: .*", b"", entry) for entry in installed if entry.startswith(b"Package: lib")
+    )
+    (state / "status").write_bytes(b"\n\n".join([*libraries, b""]))
+    apt = ["apt-get", "-qq", f"-oDir::State={state}", f"-oDir::State::status={state}/status", f"-oDir::Cache={state}"]
+    (state / "settings").write_text("#clear APT::Update;\n")  # hooks that would act on the machine's own lists
+    apt += [f"-c{state}/settings", "-oDebug::NoLocking=1", "-oAcquire::Languages=none"]
+    call(*apt, "update")
+    call(*apt, "install", "--download-only", "--no-install-recommends", *packages)
+    for package in sorted((state / "archives").glob(pattern)):
+        call("dpkg-deb", "--extract", package, root)
+    shutil.rmtree(state)
