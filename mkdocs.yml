@@ -56,6 +56,7 @@ nav:
       - Read reports: reports.md
       - Find the cause of a failure: causes.md
       - Reproduce a failure: reproduce.md
+      - Replay any program exactly: vm.md
       - Write a scenario: scenarios.md
       - Test with pytest: pytest.md
       - Run campaigns and gate CI: campaigns.md

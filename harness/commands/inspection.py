@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import sys
 from dataclasses import astuple, dataclass
 from decimal import Decimal
 from itertools import count
@@ -76,6 +77,7 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
         terminal.document({**facts, "status": status, "output": output, "files": saved})
     else:
         terminal.lines(output.expandtabs().splitlines())
+    sys.stdout.flush()
     ending = "timed out" if status is None else f"exited with {status}"
     terminal.say(f"stopped at {time_s:.6f} s, after {events} events as recorded; beside {node}, the command {ending}")
     if saved is not None:

@@ -362,9 +362,9 @@ def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
     def interrupt(*_: object) -> None:
         raise _OutOfTime
 
-    failure, terminal, found = replay.artefact.failure, replay.terminal, None
+    failure, terminal = replay.artefact.failure, replay.terminal
+    found = directory = None
     terminal.say(f"looking for {failure}, for up to {wall_s} s")
-    test = replay.build_test(0)  # imports the adapter, which may be slow
     previous = signal.signal(signal.SIGALRM, interrupt)
     signal.alarm(wall_s)
     try:
@@ -375,7 +375,7 @@ def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
             found = directory if find_recurrence(failure, results) else None
             terminal.say(f"seed {test.seed}: {results.verdict}: {results.reason}")
     except _OutOfTime:
-        if not directory.results.exists():
+        if directory is not None and not directory.results.exists():
             shutil.rmtree(directory.path)
     finally:
         signal.alarm(0)

@@ -15,18 +15,22 @@ import shutil
 import stat
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 from splitbrain.harness.vm import imports
 from splitbrain.harness.vm.tools import SYSTEM_PATH, call
 
-_NEVER = r"/(proc|sys|dev|run|usr/share/(doc|man|locale))(/.*)?|/etc/(g?shadow|passwd|group|hosts)|.*\.(pyc|a|jmod)"
+_NEVER = (
+    r"/(proc|sys|dev|run|usr/share/(doc|man|info|locale))(/.*)?|/etc/(g?shadow|passwd|group|hosts)|.*\.(pyc|a|jmod)"
+)
 _PYTHON = r"python[\d.]*"
 _STARTS_PROGRAM = r"run|Popen|call|check_call|check_output|system|which|create_subprocess_\w+"
 _INSTALLATION_MARKERS = ("conda-meta", "lib/jvm.cfg", "lib/erlang", "releases/start_erl.data", "share/postgres.bki")
-_BASE_PACKAGE = r"(required|important) .*|.* (libs|admin|perl|python|fonts|x11|doc)"
-"""The priority and section of packages that merely install others, or of which `ldd` finds what is needed."""
+_UNUSED_PACKAGE = (
+    r"(libs|perl|python|fonts|x11|doc)/.*|.*/(adduser|passwd|debconf|dpkg|ucf|init-.*|systemd.*|logrotate)"
+)
+"""The section and name of packages that serve to install others, or of which `ldd` finds what is needed."""
 _TIMEOUT_S = 120.0
 
 
@@ -46,6 +50,7 @@ class Contents:
         self.scripts: set[str] = set()
         self.python_path: list[str] = []
         self.pythons: set[str] = set()
+        """The real programs behind `_interpreters`."""
         self._interpreters: set[str] = set()
         self._binaries: list[str] = []
 
@@ -94,7 +99,7 @@ class Contents:
         previous = ""
         for word in map(str, words):
             self.add_program(word, directory, search_path)
-            self.add_shell(word, directory, search_path, is_script=previous.endswith("c") or word.endswith(".jar"))
+            self.add_shell(word, directory, search_path, is_script=bool(re.fullmatch(r"-\w*c|-cp", previous)))
             if previous == "-m":
                 self.modules.add(f"{word}.__main__")
                 self.python_path.append(directory)
@@ -112,12 +117,12 @@ class Contents:
         for word in set(re.findall(r"[\w./*+@~-]+", text)):
             if "*" not in word and (is_script or "/" in word):
                 self.add_program(word, directory, search_path)
-            elif "/" in word and re.search(r"/\w|(lib|jar)s?/\*$", word.partition("*")[2] or word[-6:]):
+            elif re.match(r"/?\w[^*]*/", word):  # a class path such as lib/*, or a program in /opt/*/bin
                 for path in glob.glob(os.path.join(directory, word)):
-                    if path.endswith(".jar") or os.access(path, os.X_OK):
+                    if path.endswith(".jar") or ("*" not in os.path.basename(word) and os.access(path, os.X_OK)):
                         self.add_program(path, directory)
 
-    def complete(self, packages: Iterable[str] = ()) -> None:
+    def complete(self, packages: Collection[str] = ()) -> None:
         """Add what the files so far need in order to run, and these Debian packages."""
         known = None
         while known != (known := (len(self._interpreters), len(self.scripts))):
@@ -132,7 +137,8 @@ class Contents:
             # A configuration that only some may read holds a secret.
             if os.path.exists(path) and os.stat(path).st_mode & stat.S_IROTH:
                 self.add(path)
-        for library in set(re.findall(r"(?m)(?:=> |^\t)(/.+) \(0x", _ask("ldd", *self._binaries))):
+        distinct = {_guess_linkage(path): path for path in sorted(self._binaries)}.values()
+        for library in set(re.findall(r"(?m)(?:=> |^\t)(/.+) \(0x", _ask("ldd", *distinct))):
             self.add(library)
 
     def _add_python(self, interpreter: str) -> None:
@@ -183,6 +189,13 @@ def _read_head(path: str) -> bytes:
         return file.read(256)
 
 
+def _guess_linkage(path: str) -> object:
+    """Return the same for small files of the system that name the same libraries. `ldd` is slow, and they are many."""
+    if not _is_packaged(path) or os.path.getsize(path) > 1 << 20:
+        return path
+    return os.path.dirname(path), frozenset(re.findall(rb"lib[\w.+-]+\.so[\d.]*", Path(path).read_bytes()))
+
+
 def _list_started(source: Path) -> Iterator[str]:
     """Yield the programs in calls such as `node.run(["etcdctl", ...])`, which only a running test would show."""
     for node in imports.parse(source):
@@ -192,15 +205,15 @@ def _list_started(source: Path) -> Iterator[str]:
                 yield from (str(part.value) for part in ast.walk(first) if isinstance(part, ast.Constant))
 
 
-def _list_packaged_files(packages: Iterable[str], programs: Iterable[str]) -> list[str]:
+def _list_packaged_files(packages: Collection[str], programs: Iterable[str]) -> list[str]:
     """Return the files of these Debian packages, of those that own the programs, and of their dependencies."""
     if not shutil.which("dpkg-query"):
         return []
     depends: dict[str, list[str]] = {}
-    fields = "${db:Status-Status}\t${Package}\t${Priority} ${Section}\t${Depends}\n"
+    fields = "${db:Status-Status}\t${Package}\t${Section}\t${Depends}\n"
     for line in _ask("dpkg-query", "--show", f"--showformat={fields}").splitlines():
-        status, name, kind, others = line.split("\t")
-        if status == "installed" and (name in packages or not re.fullmatch(_BASE_PACKAGE, kind)):
+        status, name, section, others = line.split("\t")
+        if status == "installed" and (name in packages or not re.fullmatch(_UNUSED_PACKAGE, f"{section}/{name}")):
             depends[name] = re.findall(r"(?:^|[,|] )([^\s:,]+)", others)
     pending = {*packages, *re.findall(r"(?m)^[^\s:,]+", _ask("dpkg-query", "--search", *programs))}
     found: set[str] = set()

@@ -8,14 +8,17 @@ import json
 import os
 import pkgutil
 import random
+import re
 import shutil
 import signal
 import struct
 import subprocess
+import termios
 import time
 import traceback
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cache
 from importlib import import_module
 from itertools import count
 from pathlib import Path
@@ -39,6 +42,7 @@ _PRELOADED = (
 _RNDADDENTROPY, _RNDRESEEDCRNG = 0x40085203, 0x5207
 _TICK_S, _TICKS_PER_SHUFFLE, _TICKS_PER_REPORT = 0.01, 10, 25
 _COMMAND_TIMEOUT_S = 30
+_LAYER_OR_SUPERVISOR = rb"harness.agent[./](?!background)"
 _HISTORY, _OUT = Path(mailbox.RUN, HISTORY), Path(mailbox.HOME, "out")
 
 
@@ -48,6 +52,7 @@ def main() -> None:
     for _ in range(300_000):  # The snapshot is taken anywhere in this loop. Nothing so far depends on the job.
         pass
     _send("started")
+    termios.tcdrain(_open_line())
     with open("/dev/mailbox", "r+b") as box:
         (GuestEnvironment.stop_ns,) = mailbox.TIME.unpack(box.read(mailbox.TIME.size))
         job = msgspec.json.decode(mailbox.read(box, mailbox.JOB), type=mailbox.Job)
@@ -68,9 +73,13 @@ def main() -> None:
     signal.pause()
 
 
+@cache
+def _open_line() -> int:
+    return os.open("/dev/ttyS1", os.O_WRONLY | os.O_NOCTTY)
+
+
 def _send(kind: mailbox.Kind, text: str = "") -> None:
-    with open("/dev/ttyS1", "wb") as line:
-        line.write(msgspec.json.encode((kind, text.encode(errors="replace").decode())) + b"\n")
+    os.write(_open_line(), msgspec.json.encode((kind, text.encode(errors="replace").decode())) + b"\n")
 
 
 def _prepare() -> None:
@@ -88,7 +97,6 @@ def _prepare() -> None:
     del os.environ["PYTHONHASHSEED"]
     gc.set_threshold(1_000_000)
     for name in _PRELOADED:
-        _send("progress")
         for module in pkgutil.walk_packages(import_module(f"splitbrain.{name}").__path__, f"splitbrain.{name}."):
             with suppress(ImportError):  # it needs a library that this test does not
                 import_module(module.name)
@@ -171,7 +179,7 @@ def _inspect(box: BinaryIO) -> int | None:
         pids += [state.pid for state in tree.tree()]
     for pid in set(_list_processes()) - {*pids}:
         with suppress(OSError):
-            if b".harness.agent." not in Path(f"/proc/{pid}/cmdline").read_bytes():
+            if not re.search(_LAYER_OR_SUPERVISOR, Path(f"/proc/{pid}/cmdline").read_bytes()):
                 os.kill(pid, signal.SIGSTOP)
             for thread in os.listdir(f"/proc/{pid}/task"):  # the disk layer and the kernel work for the command
                 os.sched_setscheduler(int(thread), os.SCHED_FIFO, os.sched_param(1))

@@ -22,6 +22,7 @@ from splitbrain.harness.definition import format_command
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.escape import short
 from splitbrain.harness.explore.profiles import POINT_PROFILES
 from splitbrain.harness.nemesis.player import estimate_longest_round_s
 from splitbrain.harness.run import violation_marker
@@ -97,8 +98,7 @@ def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = 
     """Run the guest, and copy its files. Raises the `UsageError` or `EnvironmentFailure` that ended its harness."""
     needs = survey(normalized := normalize(test))
     image = ensure_image(needs, say)
-    if needs.variables:
-        say(f"of the shell's variables, the guest gets {', '.join(needs.variables)}")
+    say(f"variables of the shell that the guest gets: {', '.join(needs.variables) or 'none'}")
     patience_s = test.time_limit_s + 2 * sum(test.timeouts) + test.check_limit_s + estimate_longest_round_s(test.steps)
     job = mailbox.Job(
         normalized, needs.directory, needs.variables, patience_s + sum_check_timeouts(SYSTEMS.find(test.system))
@@ -172,18 +172,18 @@ def _compute_digest(directory: RunDirectory) -> str:
 
 
 def _account_for_missing_files(results: Results, run: Path, needs: Needs) -> Results:
-    """A node that lacks one of its files is not the user's system, and no verdict may blame it or rest on it unsaid."""
+    """Raise `UsageError` if the run failed for want of a file, which is not the system's fault. Warn of other ones."""
     logs = [*list_logs(run), *untrusted.node_files(run, CLIENT_LOG)]
     text = "\n".join([*(log.read_text(errors="replace") for log in logs), *(each.error for each in results.errors)])
     doubts = [f"{each.reason}\n{each.detail}" for each in results.checks.values() if each.verdict is not Verdict.VALID]
-    _refuse_missing_files("\n".join([*doubts, text if results.verdict is Verdict.UNKNOWN else ""]), needs)
+    _refuse_missing_files("\n".join([*doubts, text if results.began_ns is None else ""]), needs)
     warning = describe_missing_files(text, needs)
     return replace(results, warnings={**results.warnings, "missing files": warning}) if warning else results
 
 
 def _refuse_missing_files(text: str, needs: Needs) -> None:
     if problem := describe_missing_files(text, needs):
-        raise UsageError(f"--env vm: {problem}")
+        raise UsageError(f"--env vm: {problem}. The run ended with: {short(text.splitlines()[0], 300)}")
 
 
 def describe_missing_files(text: str, needs: Needs) -> str | None:

@@ -45,7 +45,7 @@ mount -t tmpfs -o size=100% changes /changes
 mkdir /changes/upper /changes/work
 mount -t overlay -o lowerdir=/image,upperdir=/changes/upper,workdir=/changes/work root /new
 cd /new
-mkdir -p proc sys dev /dev/shm run tmp var/tmp root mnt vm .{mailbox.HOME}
+mkdir -p proc sys dev /dev/shm run tmp var/tmp root mnt .{mailbox.HOME}
 chmod 1777 tmp var/tmp
 mount -t proc proc proc
 mount -t sysfs sys sys
@@ -53,8 +53,6 @@ mount -t devtmpfs dev dev
 mount -t tmpfs -o size=100% shm dev/shm
 ln -s /proc/self/fd dev/fd
 ln -s fd/0 dev/stdin; ln -s fd/1 dev/stdout; ln -s fd/2 dev/stderr
-cp /busybox vm
-chroot . /vm/busybox --install -s /vm
 echo 127.0.0.1 localhost vm >etc/hosts
 hostname vm
 ip link set lo up
@@ -152,10 +150,9 @@ def _write_root(needs: Needs, image: Path) -> None:
 
 def _write_initrd(needs: Needs, kernel: Path, image: Path) -> None:
     """Write a cpio archive without times or owners."""
-    variables = {**needs.search_paths, "PATH": f"{needs.search_paths['PATH']}:/vm"}  # BusyBox fills the gaps
-    guest = [*map("=".join, variables.items()), find_interpreter(), "-P", "-m", f"{__package__}.guest"]
+    guest = [*map("=".join, needs.search_paths.items()), find_interpreter(), "-P", "-m", f"{__package__}.guest"]
     files = {
-        "init": f"{_INIT}exec switch_root /new /vm/env {shlex.join(guest)}\n".encode(),
+        "init": f"{_INIT}exec switch_root /new /usr/bin/env {shlex.join(guest)}\n".encode(),
         "busybox": Path(str(tools.find_program("busybox"))).read_bytes(),
         **{f"{number:02}-{name}.ko": code for number, (name, code) in enumerate(_read_modules(kernel).items())},
         "TRAILER!!!": b"",

@@ -102,7 +102,7 @@ def _start(directory: Path, options: Sequence[str], clock: str = CLOCK) -> Itera
     command, keywords = tether([
         *tools.command(tools.QEMU), "-nodefaults", "-no-user-config", "-display", "none", "-nic", "none", "-S",
         "-no-reboot", "-machine", "pc-i440fx-7.2,nvdimm=on,smm=off,vmport=off,i8042=off,hpet=off", "-cpu", _CPU,
-        "-accel", "tcg,thread=single,tb-size=1024", "-icount", clock, "-rtc", "clock=vm,base=2030-01-01T00:00:00",
+        "-accel", "tcg,thread=single,tb-size=1024", "-icount", clock, "-rtc", "clock=vm,base=2027-01-01T00:00:00",
         "-seed", "1", "-chardev", f"socket,id=qmp,fd={theirs.fileno()}", "-mon", "qmp,mode=control", *options,
     ])  # fmt: skip
     keywords["pass_fds"].append(theirs.fileno())

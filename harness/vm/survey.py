@@ -46,8 +46,11 @@ from splitbrain.harness.workloads import WORKLOADS
 
 _BASE_PROGRAMS = (
     *("sh", "bash", "env", "mount", "unshare", "nsenter", "cp", "tar", "mke2fs", "ldconfig"),
+    *("awk", "cat", "chown", "date", "getconf", "locale", "mkdir", "rm", "sleep", "which"),
     *(f"ip{version}tables{verb}" for version in ("", "6") for verb in ("", "-save", "-restore")),
 )
+_BASE_PACKAGES = ("coreutils", "diffutils", "findutils", "grep", "gzip", "hostname", "sed", "util-linux")
+"""Scripts take these for granted."""
 _BASE_FILES = (
     *("/bin/sh", "/etc/protocols", "/etc/ld.so.conf*", "/usr/lib/locale/C.utf8"),
     *(f"{lib}/{name}" for lib in ("/usr/lib*", "/usr/lib/x86_64-*") for name in ("xtables", "libgcc_s.so.1")),
@@ -84,13 +87,15 @@ def _locate(registry: OpenRegistry[Any], name: str) -> str:
 def survey(test: Test) -> Needs:
     """Return the needs of a normalized test, which keeps this directory only if that matters. Raises `UsageError`."""
     here = _survey_in(test, Path.cwd())
+    is_built_in = test.system in SYSTEMS and test.workload in WORKLOADS and not test.client
     with suppress(UsageError):
-        if (test.system in SYSTEMS and test.workload in WORKLOADS and not test.client) or here == _survey_in(test, "/"):
+        if is_built_in or here == _survey_in(test, None):
             return here
     return replace(here, directory=str(Path.cwd()))
 
 
-def _survey_in(test: Test, directory: str | Path) -> Needs:
+def _survey_in(test: Test, directory: Path | None) -> Needs:
+    """Survey with that working directory, or else with an empty one."""
     with scratch_directory() as scratch:
         command = [find_interpreter(), "-P", "-m", __name__, str(scratch.resolve())]
         try:
@@ -98,7 +103,7 @@ def _survey_in(test: Test, directory: str | Path) -> Needs:
                 command,
                 input=msgspec.json.encode(test),
                 capture_output=True,
-                cwd=directory,
+                cwd=directory or scratch,
                 env={**os.environ, "TMPDIR": str(scratch)},  # the guest creates its own temporary files
                 timeout=_TIMEOUT_S,
                 check=True,
@@ -114,11 +119,14 @@ def _survey_in(test: Test, directory: str | Path) -> Needs:
 def _collect(test: Test, scratch: str) -> Needs:
     contents, loaded = Contents(), set(sys.modules)
     opened: list[object] = []
-    sys.addaudithook(lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & 3 else ()))
+    sys.addaudithook(
+        lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & os.O_ACCMODE else ())
+    )
     system, _ = test.new_system(), test.new_workload()
     _add_nodes(contents, system, test, scratch)
-    for file in [os.path.abspath(file) for file in opened if isinstance(file, str | Path)]:
-        if os.path.isfile(file) and not file.endswith(".py") and "-info/" not in file and contents.add(file):
+    imported = {getattr(module, "__file__", None) for module in [*sys.modules.values()]}  # opened only without bytecode
+    for file in [os.path.abspath(file) for file in opened if isinstance(file, str | Path) and file not in imported]:
+        if os.path.isfile(file) and "-info/" not in file and contents.add(file):
             contents.named.add(file)
     contents.modules |= {"splitbrain", *(set(sys.modules) - loaded)}
     contents.python_path += sys.path
@@ -134,7 +142,7 @@ def _collect(test: Test, scratch: str) -> Needs:
     base += [str(find_library() or "")] if test.clock == LIBFAKETIME else []
     for path in filter(None, base):
         contents.add_tree(path)
-    contents.complete(system.packages)
+    contents.complete([*_BASE_PACKAGES, *system.packages])
     return _summarize(contents, os.path.dirname(scratch))
 
 
@@ -184,36 +192,38 @@ def _add_extra_files(contents: Contents, system: System) -> None:
 
 
 def _summarize(contents: Contents, scratch: str) -> Needs:
-    text = "\n".join(contents.texts)
-    used = set(re.findall(r"""(?:["']|\$\{?)(\w+)""", text)) - {"PATH", *_SEARCH_PATHS}
-    variables = {
-        name: os.environ[name] for name in sorted(used & {*os.environ}) if not re.fullmatch(_SESSION_VARIABLES, name)
-    }
     paths = {path for path in contents.paths if not path.startswith(scratch)}
-    # The parents of the scratch directory vary with TMPDIR.
-    for parent in map(str, Path(scratch).parents):
-        paths -= set() if any(path.startswith(f"{parent}/") for path in paths) else {parent}
-    programs = [each for each in _split("PATH") if each in contents.program_directories - {*SYSTEM_PATH.split(":")}]
-    search = {
-        name: ":".join(each for each in _split(name) if os.path.realpath(each) in paths) for name in _SEARCH_PATHS
-    }
-    search |= {
-        "PATH": ":".join([*programs, SYSTEM_PATH]),
-        "PYTHONUSERBASE": site.getuserbase() * (site.USER_SITE in paths),
-    }
-    # Debian names the account of a server like its files.
-    words = {"root", "nobody", *re.findall(r"[\w-]+", text), *(os.path.basename(path) for path in paths)}
-    users = [user for user in pwd.getpwall() if user.pw_name in words]
+    for parent in map(str, Path(scratch).parents):  # these vary with TMPDIR
+        if not any(path.startswith(f"{parent}/") for path in paths):
+            paths.discard(parent)
+    text = "\n".join(contents.texts)
+    used = sorted({*re.findall(r"""(?:["']|\$\{?)(\w+)""", text)} & {*os.environ} - {"PATH", *_SEARCH_PATHS})
+    return Needs(
+        paths=sorted(paths),
+        # Debian names the account of a server like its files.
+        generated=contents.generated | _write_accounts({*re.findall(r"[\w-]+", text), *map(os.path.basename, paths)}),
+        named=sorted({*map(os.path.realpath, contents.named)} & paths),
+        pythons=sorted(contents.pythons),
+        search_paths=_trim_search_paths(paths, contents.program_directories - {*SYSTEM_PATH.split(":")}),
+        variables={name: os.environ[name] for name in used if not re.fullmatch(_SESSION_VARIABLES, name)},
+    )
+
+
+def _write_accounts(names: set[str]) -> dict[str, str]:
+    users = [user for user in pwd.getpwall() if user.pw_name in names or user.pw_name in ("root", "nobody")]
     groups = [group for group in grp.getgrall() if any(group.gr_gid == user.pw_gid for user in users)]
-    accounts = {
-        "/etc/passwd": "".join(
-            f"{user.pw_name}:x:{user.pw_uid}:{user.pw_gid}::{user.pw_dir}:/bin/sh\n" for user in users
-        ),
+    return {
+        "/etc/passwd": "".join(f"{u.pw_name}:x:{u.pw_uid}:{u.pw_gid}::{u.pw_dir}:/bin/sh\n" for u in users),
         "/etc/group": "".join(f"{group.gr_name}:x:{group.gr_gid}:\n" for group in groups),
     }
-    named = sorted({os.path.realpath(path) for path in contents.named} & paths)
-    search = {name: value for name, value in search.items() if value}
-    return Needs(sorted(paths), contents.generated | accounts, named, sorted(contents.pythons), search, variables)
+
+
+def _trim_search_paths(paths: set[str], program_directories: set[str]) -> dict[str, str]:
+    """Keep only the entries that the test uses, so that another shell gives the same run."""
+    entries = {name: [each for each in _split(name) if os.path.realpath(each) in paths] for name in _SEARCH_PATHS}
+    entries["PATH"] = [*(each for each in _split("PATH") if each in program_directories), SYSTEM_PATH]
+    entries["PYTHONUSERBASE"] = [site.getuserbase()] if site.USER_SITE in paths else []
+    return {name: ":".join(values) for name, values in entries.items() if values}
 
 
 def _split(variable: str) -> list[str]:

@@ -1,0 +1,33 @@
+"""How `replay` carries a test into the virtual machine, and which options it refuses."""
+
+import pytest
+
+from splitbrain.harness import cli
+from splitbrain.harness.definition import define
+from splitbrain.harness.options import Options
+from splitbrain.harness.replay.artefact import build_artefact, build_replay_test
+from splitbrain.harness.store import save
+
+
+def test_only_the_seed_varies_between_attempts():
+    test = define(Options(env="docker", tuning="random", clock="monotonic", subnet="10.213.7.0/24"), 7)
+    attempt = build_replay_test(build_artefact(test, None, ()), "vm", 3)
+    assert (attempt.seed, attempt.settings(), attempt.clock, attempt.subnet) == (10, test.settings(), "monotonic", None)
+
+
+@pytest.mark.parametrize(
+    ("env", "options"),
+    [
+        ("local", "--at 1 --exec true"),
+        ("local", "--wall 5"),
+        ("vm", "--at 1"),
+        ("vm", "--exec true"),
+        ("vm", "--times 2 --at 1 --exec true"),
+        ("vm", "--fail-fast"),
+        ("vm", "--aim-anew"),
+    ],
+)
+def test_an_option_that_cannot_apply_is_refused(tmp_path, capsys, env, options):
+    save(path := tmp_path / "artefact.json", build_artefact(define(Options(env=env), 1), None, ()))
+    assert cli.call(["replay", str(path), *options.split()]) == 254
+    assert options.split()[0] in capsys.readouterr().err
