@@ -69,7 +69,7 @@ def lines_of(document: Path) -> Iterator[Line]:
     for line in [*(line for block in blocks for line in block), *_INLINE.findall(text)]:
         command = re.sub(r"\s+", " ", line.strip().removeprefix("$ ")).removeprefix(".venv/bin/")
         if command.startswith(("splitbrain ", "make ", "python -m ")):
-            words = shlex.split(re.split(r"[;&>]|\|\s", command)[0], comments=True)
+            words = shlex.split(re.match(r"('[^']*'|(?!\|\s)[^;&>])*", command)[0], comments=True)
             yield Line(document, command, tuple(words))
 
 

@@ -12,13 +12,15 @@ from itertools import count
 from pathlib import Path
 from typing import Annotated
 
+from splitbrain.checkers.formats import jsonl
 from splitbrain.harness import untrusted
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UNKNOWN, UsageError
-from splitbrain.harness.escape import shell, short
+from splitbrain.harness.escape import short
 from splitbrain.harness.replay.artefact import Artefact
+from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.replay.difference import first_difference, list_changed_versions
 from splitbrain.harness.run.wrapper import OUTPUT, WRAPPERS, Inspection
 from splitbrain.harness.store import HISTORY
@@ -48,18 +50,20 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
         raise UsageError("to stop a replay and run a command, give both --at TIME and --exec COMMAND")
     test = validate_test(artefact.definition, runs_own_code=True)
     if test.environment not in WRAPPERS:
-        first = f"splitbrain replay {shell(str(run))} --env {next(iter(WRAPPERS))}"
+        first = f"{replay_command(str(run), test)} --env {next(iter(WRAPPERS))}"
         raise UsageError(f"--at: a run in {test.environment} cannot be stopped; `{first}` finds one that can")
     if (results := read_results(run)) is None or results.origin is None or results.seed != test.seed:
         raise UsageError(f"--at: {run} is not the directory of the finished run, whose history the replay must match")
-    untrusted.require_file(run / HISTORY)
+    time_ns, end_ns = _parse_time_ns(at), _read_end_ns(run / HISTORY)
+    if end_ns is not None and time_ns > end_ns:
+        raise UsageError(f"--at {at}: the history ends at {end_ns / 1e9:.9f} s; a time without a unit is in seconds")
     if (node := node or test.nodes[0]) not in test.nodes:
         raise UsageError(f"--node {short(node)}: must be one of {', '.join(test.nodes)}")
-    if out is not None and (os.path.lexists(out) or not os.access(out.parent, os.W_OK)):
+    if out is not None and (os.path.lexists(out) or not os.access(f"{out.parent}/", os.W_OK)):
         raise UsageError(f"--out {out}: name a new directory in a writable one")
     origin_ns = results.origin.monotonic_ns
     with scratch_directory() as files:
-        inspection = Inspection(origin_ns + _parse_time_ns(at), node, command)
+        inspection = Inspection(origin_ns + time_ns, node, command)
         stopped_ns, status, versions = WRAPPERS[test.environment].inspect(test, inspection, files, terminal.say)
         causes, difference = list_changed_versions(artefact.versions or {}, versions), first_difference(run, files)
         events = (files / HISTORY).read_bytes().count(b"\n")
@@ -69,7 +73,7 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
                 terminal.document({"is_prefix": False, "causes": causes, "difference": difference})
             return UNKNOWN
         if stopped_ns is None:
-            raise UsageError(f"--at {at}: the run ends before that; `splitbrain show --timeline` lists its times")
+            raise UsageError(f"--at {at}: the run ends before that; choose an earlier time")
         output, time_s = (files / OUTPUT).read_text(errors="replace"), (stopped_ns - origin_ns) / 1e9
         saved = _save_files(files, out, f"{node}-at-{at}")
     if terminal.json:
@@ -89,6 +93,12 @@ def _parse_time_ns(text: str) -> int:
     if (match := re.fullmatch(r"([0-9]{1,18}(?:\.[0-9]+)?)(s|ms|us|ns|)", text)) is None:
         raise UsageError(f"--at {short(text)}: must be a time of the history, such as 5.89 or 5890.662ms")
     return int(Decimal(match[1]) * {"ms": 10**6, "us": 10**3, "ns": 1}.get(match[2], 10**9))
+
+
+def _read_end_ns(history: Path) -> int | None:
+    untrusted.require_file(history)
+    with history.open("rb") as lines:
+        return max((event.time or 0 for _, event in jsonl.parse_events(lines, str(history), "drop")), default=None)
 
 
 def _save_files(files: Path, out: Path | None, default: str) -> str | None:

@@ -106,7 +106,7 @@ def replay_command(
         terminal.say("--hosts is not used: only the environments ssh and attach have hosts")
     definition = with_sensitive_settings(definition, env, settings)
     artefact = msgspec.structs.replace(artefact, definition=definition)
-    recorded = path if path.is_dir() else path.parent
+    recorded = (path if path.is_dir() else path.parent).resolve()  # a replay moves the link `latest`
     replay = Replay(artefact, recorded, env or artefact.definition.environment, aim_anew, store, terminal)
     raise Exit(_dispatch(replay, stop, times, wall, fail_fast, bisect))
 
@@ -114,15 +114,14 @@ def replay_command(
 def _dispatch(replay: Replay, stop: Stop, times: int | None, wall: int | None, fail_fast: bool, bisect: bool) -> int:
     """Inspect, bisect, search or replay, and return the exit code. Raises `UsageError` if options do not apply."""
     artefact, is_wrapped = replay.artefact, replay.environment in WRAPPERS
-    is_moved, ends_sooner = (
-        replay.environment != artefact.definition.environment,
-        fail_fast and not artefact.definition.fail_fast,
-    )
+    is_moved = replay.environment != artefact.definition.environment
+    ends_sooner = fail_fast and not artefact.definition.fail_fast
     is_search = is_wrapped and is_moved and artefact.failure is not None and not bisect
     if wall is not None and not is_search:
         raise UsageError("--wall: only for a failed run of another environment, with --env vm; leave it out")
-    if is_wrapped and not is_moved and (ends_sooner or replay.aim_anew):
-        raise UsageError("--fail-fast and --aim-anew would change a run that replays exactly; leave them out")
+    if is_wrapped and not is_moved and (ends_sooner or replay.aim_anew or bisect):
+        inner = WRAPPERS[replay.environment].inner
+        raise UsageError(f"--fail-fast, --aim-anew and --bisect do not repeat the recorded run; add --env {inner}")
     if stop != Stop():
         if bisect or times or (is_moved and not is_wrapped):
             raise UsageError("--at repeats the recorded run once; leave out --bisect, --times and --env")
@@ -363,17 +362,17 @@ def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
         raise _OutOfTime
 
     failure, terminal = replay.artefact.failure, replay.terminal
-    found = directory = None
+    failing = directory = None
     terminal.say(f"looking for {failure}, for up to {wall_s} s")
     previous = signal.signal(signal.SIGALRM, interrupt)
     signal.alarm(wall_s)
     try:
-        while found is None and len(replay.runs) < times:
+        while failing is None and len(replay.runs) < times:
             test = replay.build_test(len(replay.runs))
             directory = create_run_directory(replay.store, test.name, say=terminal.say)
             replay.runs.append((directory, results := execute(test, directory, terminal)))
-            found = directory if find_recurrence(failure, results) else None
-            terminal.say(f"seed {test.seed}: {results.verdict}: {results.reason}")
+            failing = directory if find_recurrence(failure, results) else None
+            terminal.say(f"seed {test.seed}: {results.verdict}: {directory.path}: {results.reason}")
     except _OutOfTime:
         if directory is not None and not directory.results.exists():
             shutil.rmtree(directory.path)
@@ -382,14 +381,14 @@ def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
         signal.signal(signal.SIGALRM, previous)
     verdict = merge([Verdict.UNKNOWN, *(results.verdict for results in replay.outcomes)])  # no pass refutes a failure
     if terminal.json:
-        terminal.document({"verdict": verdict, "found": found and str(found.path), **replay.describe_runs()})
-    elif found is not None:
-        print_results(test, results, found, terminal)
-        terminal.verdict(
-            verdict, f"{verdict}: the failure recurred with seed {test.seed}, and that run replays exactly"
-        )
+        terminal.document({"verdict": verdict, "found": failing and str(failing.path), **replay.describe_runs()})
+    elif failing is not None:
+        print_results(test, results, failing, terminal)
+        terminal.verdict(verdict, f"{verdict}: the failure recurred with seed {test.seed}, which repeats it")
     else:
         hint = f"raise {'--times' if len(replay.runs) == times else '--wall'}, add --fail-fast, or shrink the run first"
+        if others := [run.path for run, outcome in replay.runs if outcome.verdict is Verdict.INVALID]:
+            hint = f"see whether {others[0]} has the same bug, or {hint}"
         summary = f"none of {len(replay.runs)} seeds failed as recorded{replay.format_other_failures()}; {hint}"
         terminal.verdict(verdict, f"{verdict}: {summary}")
     return verdict

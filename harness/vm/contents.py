@@ -18,6 +18,8 @@ import sys
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
+from splitbrain.harness.store import DEFINITION, HISTORY
+from splitbrain.harness.stored_runs import catalogue
 from splitbrain.harness.vm import imports
 from splitbrain.harness.vm.tools import SYSTEM_PATH, call
 
@@ -173,7 +175,8 @@ def walk(path: Path, ancestors: tuple[Path, ...] = ()) -> Iterator[Path]:
 
 
 def _is_store(path: Path) -> bool:
-    return any(path.glob(f"*/{'[0-9]' * 8}T*Z*"))
+    is_run = (path / DEFINITION).exists() and (path / HISTORY).exists()
+    return is_run or (path / catalogue.FILE).exists() or any(path.glob(f"*/{'[0-9]' * 8}T*Z*"))
 
 
 def _search_path() -> str:
@@ -216,11 +219,11 @@ def _list_packaged_files(packages: Collection[str], programs: Iterable[str]) -> 
         if status == "installed" and (name in packages or not re.fullmatch(_UNUSED_PACKAGE, f"{section}/{name}")):
             depends[name] = re.findall(r"(?:^|[,|] )([^\s:,]+)", others)
     pending = {*packages, *re.findall(r"(?m)^[^\s:,]+", _ask("dpkg-query", "--search", *programs))}
-    found: set[str] = set()
-    while pending := (pending & depends.keys()) - found:
-        found |= pending
+    closure: set[str] = set()
+    while pending := (pending & depends.keys()) - closure:
+        closure |= pending
         pending = {other for name in pending for other in depends[name]}
-    return re.findall(r"(?m)^/.*", _ask("dpkg-query", "--listfiles", *found))
+    return re.findall(r"(?m)^/.*", _ask("dpkg-query", "--listfiles", *closure))
 
 
 def _ask(*command: str) -> str:

@@ -57,7 +57,7 @@ def main() -> None:
         (GuestEnvironment.stop_ns,) = mailbox.TIME.unpack(box.read(mailbox.TIME.size))
         job = msgspec.json.decode(mailbox.read(box, mailbox.JOB), type=mailbox.Job)
         os.environ |= job.variables
-        _seed(job.test.seed)
+        _apply_seed(job.test.seed)
         if (harness := os.fork()) == 0:
             _run(job)
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(2))
@@ -103,7 +103,7 @@ def _prepare() -> None:
     gc.freeze()
 
 
-def _seed(seed: int) -> None:
+def _apply_seed(seed: int) -> None:
     """Vary all that programs get from the kernel's generator, and shift the test against the scheduler's ticks."""
     with open("/dev/random", "wb", buffering=0) as device:
         device.write(str(seed).encode())
@@ -177,6 +177,8 @@ def _inspect(box: BinaryIO) -> int | None:
     node, pids = entrance.location, []
     for tree in (NodeTree(Path(node.directory)), *RoleTrees(Path(node.directory)).roles.values()):
         pids += [state.pid for state in tree.tree()]
+    if not pids:
+        _send("notice", f"{node.name} is not running at that time")
     for pid in set(_list_processes()) - {*pids}:
         with suppress(OSError):
             if not re.search(_LAYER_OR_SUPERVISOR, Path(f"/proc/{pid}/cmdline").read_bytes()):
@@ -204,6 +206,8 @@ def _inspect(box: BinaryIO) -> int | None:
                 command.wait(1)
                 break
             _send("progress")
+    if any(path.is_symlink() for path in _OUT.rglob("*")):
+        _send("notice", "links in $OUT are left out; `cp -rL` copies their targets")
     shutil.copyfile(_HISTORY, _OUT / HISTORY)
     return command.returncode
 

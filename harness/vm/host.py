@@ -18,11 +18,11 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness import untrusted
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.definition import format_command
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.explore.profiles import POINT_PROFILES
 from splitbrain.harness.nemesis.player import estimate_longest_round_s
 from splitbrain.harness.run import violation_marker
@@ -80,9 +80,8 @@ class VirtualMachine:
         )
         if results.verdict is Verdict.INVALID:
             violation_marker.write(directory.path, violation_marker.CheckState.VIOLATION)
-        save_results(
-            test, results, msgspec.json.Decoder(Event).decode_lines(directory.history.read_bytes()), directory, say
-        )
+        events = msgspec.json.Decoder(Event).decode_lines(directory.history.read_bytes())
+        save_results(test, results, events, directory, say)
         return results
 
     def inspect(self, test: Test, inspection: Inspection, files: Path, say: Say) -> Inspected:
@@ -98,12 +97,11 @@ def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = 
     """Run the guest, and copy its files. Raises the `UsageError` or `EnvironmentFailure` that ended its harness."""
     needs = survey(normalized := normalize(test))
     image = ensure_image(needs, say)
-    say(f"variables of the shell that the guest gets: {', '.join(needs.variables) or 'none'}")
     patience_s = test.time_limit_s + 2 * sum(test.timeouts) + test.check_limit_s + estimate_longest_round_s(test.steps)
-    job = mailbox.Job(
-        normalized, needs.directory, needs.variables, patience_s + sum_check_timeouts(SYSTEMS.find(test.system))
-    )
-    say(f"{test.name}, seed {test.seed}: {test.time_limit_s:g} s")
+    patience_s += sum_check_timeouts(SYSTEMS.find(test.system))
+    job = mailbox.Job(normalized, needs.directory, needs.variables, patience_s)
+    passed = ", ".join(needs.variables) or "none"
+    say(f"{test.name}, seed {test.seed}: {test.time_limit_s:g} s; of the shell's variables, it gets {passed}")
     try:
         with scratch_directory() as scratch, (scratch / "mailbox").open("wb") as box:
             box.write(mailbox.TIME.pack(inspection.monotonic_ns if inspection else mailbox.NEVER))
@@ -124,7 +122,7 @@ def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = 
     except (OSError, ValueError, msgspec.DecodeError) as error:
         raise EnvironmentFailure(f"files cannot be exchanged with the guest: {error}") from None
     if problem := said.get("refused") or said.get("failed"):
-        _refuse_missing_files(problem, needs)
+        problem = "; ".join(filter(None, [problem, describe_missing_files(problem, needs)]))
         raise UsageError(problem) if "refused" in said else EnvironmentFailure(problem)
     inputs = {"options": checksum(normalized), "working directory": checksum(needs.directory)}
     # So short a checksum does not give a password away.
@@ -172,25 +170,29 @@ def _compute_digest(directory: RunDirectory) -> str:
 
 
 def _account_for_missing_files(results: Results, run: Path, needs: Needs) -> Results:
-    """Raise `UsageError` if the run failed for want of a file, which is not the system's fault. Warn of other ones."""
+    """Make a failure unknown if it may come from a file that the guest lacks, and warn of other such files."""
     logs = [*list_logs(run), *untrusted.node_files(run, CLIENT_LOG)]
     text = "\n".join([*(log.read_text(errors="replace") for log in logs), *(each.error for each in results.errors)])
-    doubts = [f"{each.reason}\n{each.detail}" for each in results.checks.values() if each.verdict is not Verdict.VALID]
-    _refuse_missing_files("\n".join([*doubts, text if results.began_ns is None else ""]), needs)
     warning = describe_missing_files(text, needs)
-    return replace(results, warnings={**results.warnings, "missing files": warning}) if warning else results
-
-
-def _refuse_missing_files(text: str, needs: Needs) -> None:
-    if problem := describe_missing_files(text, needs):
-        raise UsageError(f"--env vm: {problem}. The run ended with: {short(text.splitlines()[0], 300)}")
+    checks = {name: check for name, check in results.checks.items() if check.verdict is not Verdict.VALID}
+    doubt = describe_missing_files("\n".join(f"{check.reason}\n{check.detail}" for check in checks.values()), needs)
+    if results.began_ns is None and not results.faults:  # nothing shows that the system can start in this image
+        doubt = doubt or warning or "if this works with --env local, add what the guest lacks to `extra_files`"
+    elif results.failed_checks.keys() & {"exits", "recovery"}:
+        doubt = doubt or warning
+    if doubt is None:
+        return replace(results, warnings={**results.warnings, "missing files": warning}) if warning else results
+    checks = {name: Check(Verdict.UNKNOWN, f"{check.reason}; {doubt}") for name, check in checks.items()}
+    return replace(
+        results, verdict=Verdict.UNKNOWN, reason=f"{results.reason}; {doubt}", checks={**results.checks, **checks}
+    )
 
 
 def describe_missing_files(text: str, needs: Needs) -> str | None:
     """Name the files that error messages in the text ask for, and that this machine has but the guest has not."""
     lines = "\n".join(line for line in text.splitlines() if re.search(_NOT_FOUND, line))
     bare = re.findall(r"([\w.+-]+)(?=: (?:command )?not found| is not installed|'\s*$)", lines, re.MULTILINE)
-    names = [*re.findall(r"(?<![\w./])/[\w./+@-]*\w", lines), *(shutil.which(name) or name for name in bare)]
+    names = [*re.findall(r"(?<![\w./])/[\w./+@-]*\w", lines), *filter(None, map(shutil.which, bare))]
     paths = {os.path.realpath(name) for name in names if os.path.exists(name)} - {*needs.paths, *needs.generated}
     missing = sorted(path for path in paths if not re.match(r"/(proc|sys|dev|run)/|/tmp$", path))
     return f"the guest lacks {', '.join(missing[:5])}; add that to the adapter's `extra_files`" if missing else None

@@ -86,8 +86,8 @@ def ensure_image(needs: Needs, say: Say) -> Image:
         "memory": f"{machine.read_megabytes()} MB",
         "harness": checksum([entry for path, entry in entries.items() if path.startswith(package)]),
     }
-    own_first = sorted(needs.named, key=lambda path: path.startswith("/usr/"))
-    versions |= {f"file {os.path.basename(path)}": checksum(entries[path]) for path in own_first[:_MAX_NAMED_FILES]}
+    own_first = sorted(needs.named, key=lambda file: file[1].startswith("/usr/"))
+    versions |= {f"file {name}": checksum(entries[path]) for name, path in own_first[:_MAX_NAMED_FILES]}
     programs = [_identify(os.path.realpath(str(tools.find_program(name)))) for name in tools.PACKAGES]
     key = checksum([versions, entries, needs.generated, needs.search_paths, programs, _identify(kernel)])
     directory = tools.ensure_cached(f"image-{key}", lambda draft: _build(needs, kernel, draft, say))
@@ -166,8 +166,8 @@ def _write_initrd(needs: Needs, kernel: Path, image: Path) -> None:
 
 def _read_modules(kernel: Path) -> dict[str, bytes]:
     """Return those of `_MODULES` that are not built in, each after those that it depends on."""
-    found = Path(str(tools.find_modules(kernel))).rglob("*.ko*")
-    files, modules = {file.name.partition(".")[0].replace("-", "_"): file for file in found}, dict[str, bytes]()
+    installed = Path(str(tools.find_modules(kernel))).rglob("*.ko*")
+    files, modules = {file.name.partition(".")[0].replace("-", "_"): file for file in installed}, dict[str, bytes]()
 
     def visit(name: str) -> None:
         if name in files and name not in modules:
@@ -183,7 +183,7 @@ def _read_modules(kernel: Path) -> dict[str, bytes]:
 
 
 def _take_snapshot(image: Path) -> bool:
-    """Boot, and return whether the guest could be saved before it went on to read its job."""
+    """Boot, and return whether the guest could be saved before it read its job."""
     with scratch_directory() as scratch:
         (scratch / "mailbox").touch()
         tools.call(*tools.command("qemu-img"), "create", "-f", "qcow2", scratch / "snapshot", "1M")

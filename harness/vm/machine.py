@@ -91,8 +91,8 @@ class Machine:
 
 def read_megabytes() -> int:
     text = os.environ.get(_MEMORY_VARIABLE) or "3072"
-    if not re.fullmatch(r"[0-9]{3,6}", text):
-        raise UsageError(f"{_MEMORY_VARIABLE}={short(text)}: must be a number of megabytes, such as 8192")
+    if not re.fullmatch(r"[1-9][0-9]{3,5}", text):
+        raise UsageError(f"{_MEMORY_VARIABLE}={short(text)}: must be from 1000 to 999999")
     return int(text)
 
 

@@ -50,7 +50,7 @@ _BASE_PROGRAMS = (
     *(f"ip{version}tables{verb}" for version in ("", "6") for verb in ("", "-save", "-restore")),
 )
 _BASE_PACKAGES = ("coreutils", "diffutils", "findutils", "grep", "gzip", "hostname", "sed", "util-linux")
-"""Scripts take these for granted."""
+"""Scripts use these without declaring it."""
 _BASE_FILES = (
     *("/bin/sh", "/etc/protocols", "/etc/ld.so.conf*", "/usr/lib/locale/C.utf8"),
     *(f"{lib}/{name}" for lib in ("/usr/lib*", "/usr/lib/x86_64-*") for name in ("xtables", "libgcc_s.so.1")),
@@ -65,7 +65,8 @@ class Needs(msgspec.Struct, frozen=True):
 
     paths: list[str]
     generated: dict[str, str]
-    named: list[str]
+    named: list[tuple[str, str]]
+    """The name by which each is called, and its real path."""
     pythons: list[str]
     search_paths: dict[str, str]
     variables: dict[str, str]
@@ -126,6 +127,8 @@ def _collect(test: Test, scratch: str) -> Needs:
     _add_nodes(contents, system, test, scratch)
     imported = {getattr(module, "__file__", None) for module in [*sys.modules.values()]}  # opened only without bytecode
     for file in [os.path.abspath(file) for file in opened if isinstance(file, str | Path) and file not in imported]:
+        if file.startswith(f"{Path(__file__).parents[2]}/"):
+            continue
         if os.path.isfile(file) and "-info/" not in file and contents.add(file):
             contents.named.add(file)
     contents.modules |= {"splitbrain", *(set(sys.modules) - loaded)}
@@ -202,7 +205,9 @@ def _summarize(contents: Contents, scratch: str) -> Needs:
         paths=sorted(paths),
         # Debian names the account of a server like its files.
         generated=contents.generated | _write_accounts({*re.findall(r"[\w-]+", text), *map(os.path.basename, paths)}),
-        named=sorted({*map(os.path.realpath, contents.named)} & paths),
+        named=sorted(
+            {(os.path.basename(path), real) for path in contents.named if (real := os.path.realpath(path)) in paths}
+        ),
         pythons=sorted(contents.pythons),
         search_paths=_trim_search_paths(paths, contents.program_directories - {*SYSTEM_PATH.split(":")}),
         variables={name: os.environ[name] for name in used if not re.fullmatch(_SESSION_VARIABLES, name)},

@@ -25,6 +25,7 @@ def test_only_the_seed_varies_between_attempts():
         ("vm", "--times 2 --at 1 --exec true"),
         ("vm", "--fail-fast"),
         ("vm", "--aim-anew"),
+        ("vm", "--bisect"),
     ],
 )
 def test_an_option_that_cannot_apply_is_refused(tmp_path, capsys, env, options):

@@ -78,9 +78,11 @@ def test_seeds_differ_and_a_replay_with_other_input_says_so(monkeypatch):
     assert call(0, "run", "--env", "vm", *CALM, "--seed", 1, "--directory", "run")["digest"] in digests
     call(254, "replay", "run", *SYSTEM, "--at", 1000, "--exec", "true")
     monkeypatch.setenv("GUEST_ACTION", "pass")
-    (cause,) = call(2, "replay", "run", *SYSTEM)["causes"]
-    assert "GUEST_ACTION" in cause
-    assert not call(2, "replay", "run", *SYSTEM, "--at", 1.2, "--exec", "true")["is_prefix"]
+    replay = call(2, "replay", "store/latest", *SYSTEM)
+    assert ["GUEST_ACTION" in cause for cause in replay["causes"]] == [True]
+    assert replay["difference"]["index"] == 0
+    end_s = json.loads(Path("run/history.jsonl").read_text().splitlines()[-1])["time"] / 1e9
+    assert not call(2, "replay", "run", *SYSTEM, "--at", end_s, "--exec", "true")["is_prefix"]
 
 
 def test_a_scenario_with_a_client_process_runs_for_pytest_and_leaves_this_machine_alone(tmp_path):
@@ -95,7 +97,14 @@ def test_a_scenario_with_a_client_process_runs_for_pytest_and_leaves_this_machin
 def test_a_file_that_the_guest_lacks_is_named_and_not_blamed_on_the_system(tmp_path, monkeypatch):
     (tmp_path / "plugin").touch()
     monkeypatch.setenv("GUEST_ACTION", f"open('{tmp_path}/plugin')")
-    assert f"{tmp_path}/plugin; add" in call(254, "run", "--env", "vm", *CALM, "--startup-timeout", 2)
+    assert f"{tmp_path}/plugin; add" in call(2, "run", "--env", "vm", *CALM, "--startup-timeout", 2)["reason"]
+
+
+def test_a_crash_before_the_cluster_forms_may_be_the_fault_of_the_image(monkeypatch):
+    monkeypatch.setenv("GUEST_ACTION", "nodes[0].run('kill -SEGV $(cut -d\" \" -f1 node.pid); sleep 1')")
+    call(1, "run", "--env", "local", *CALM)
+    assert "extra_files" in call(2, "run", "--env", "vm", *CALM)["reason"]
+    assert call(2, "replay", "store/latest", *SYSTEM)["digest"]["equal"]
 
 
 @pytest.mark.parametrize(
@@ -113,7 +122,8 @@ def test_a_hang_is_unknown(monkeypatch, capsys, action):
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGKILL, -9)])
-def test_no_qemu_outlives_the_command(number, code):
+def test_no_qemu_outlives_the_command(tmp_path, monkeypatch, number, code):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))  # for what SIGKILL leaves
     with start("run", "--env", "vm", *SYSTEM, "--nodes", 1, "--nemesis", "none", "--time-limit", 100) as process:
         next(line for line in process.stderr if "passed in the guest" in line)
         qemu = os.pidfd_open(int(subprocess.check_output(["pgrep", "-P", str(process.pid), "qemu"])))
