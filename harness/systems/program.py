@@ -166,7 +166,9 @@ def _inspect_adapter(cls: type[System]) -> tuple[str, str, bool]:
     """Return checksums of the programs in `files` and in the commands, and whether any tuning gives the same image."""
     # Whatever differs between two identical calls is random.
     (texts, paths), (texts_again, paths_again) = list_programs(cls), list_programs(cls)
-    files, digests = texts & texts_again, {*digest_files(paths).values()} & {*digest_files(paths_again).values()}
+    files, digests = texts & texts_again, {*digest_files(paths).values()}
+    if paths_again != paths:
+        digests &= {*digest_files(paths_again).values()}
     images = {(system.image, system.upgrade_image) for system in _create_variants(cls)}
     return _compute_checksum(sorted(files)), _compute_checksum(sorted(digests)), len(images) < 2
 

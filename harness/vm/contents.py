@@ -116,6 +116,7 @@ class Contents:
         self.texts += [] if search_path == SYSTEM_PATH else [text]
         self.modules.update(re.findall(r"\b(?:import|from) ([\w.]+)", text))
         self.modules.update(f"{name}.__main__" for name in re.findall(r" -m ([\w.]+)", text))
+        text = re.sub(r'(\$\w+|[)}])"?/', " ./", text)  # a variable often holds the script's own directory
         for word in set(re.findall(r"[\w./*+@~-]+", text)):
             if "*" not in word and (is_script or "/" in word):
                 self.add_program(word, directory, search_path)

@@ -47,6 +47,8 @@ _HISTORY, _OUT = Path(mailbox.RUN, HISTORY), Path(mailbox.HOME, "out")
 
 
 def main() -> None:
+    if os.getpid() != 1:
+        raise SystemExit("this formats a disk and kills all processes, so it runs only in the guest")
     _prepare()
     _send("booted")
     for _ in range(300_000):  # The snapshot is taken anywhere in this loop. Nothing so far depends on the job.
@@ -187,7 +189,7 @@ def _inspect(box: BinaryIO) -> int | None:
                 os.sched_setscheduler(int(thread), os.SCHED_FIFO, os.sched_param(1))
     with open(box.name, "rb", buffering=0) as archive:
         archive.seek(mailbox.ARCHIVE)
-        subprocess.run(["tar", "--extract", "--skip-old-files", "-C", "/"], stdin=archive, check=True)
+        subprocess.run([*entrance.prefix, "tar", "--extract", "--skip-old-files", "-C", "/"], stdin=archive, check=True)
     for name, text in scripts.items():
         Path(name).write_text(text)
         Path(name).chmod(0o755)

@@ -176,7 +176,9 @@ def _account_for_missing_files(results: Results, run: Path, needs: Needs) -> Res
     warning = describe_missing_files(text, needs)
     checks = {name: check for name, check in results.checks.items() if check.verdict is not Verdict.VALID}
     doubt = describe_missing_files("\n".join(f"{check.reason}\n{check.detail}" for check in checks.values()), needs)
-    if results.began_ns is None and not results.faults:  # nothing shows that the system can start in this image
+    if any("SIGILL" in check.reason for check in checks.values()):
+        doubt = "the guest's processor may lack an instruction; build the program for x86-64-v3"
+    elif results.began_ns is None and not results.faults:  # nothing shows that the system can start in this image
         doubt = doubt or warning or "if this works with --env local, add what the guest lacks to `extra_files`"
     elif results.failed_checks.keys() & {"exits", "recovery"}:
         doubt = doubt or warning

@@ -27,7 +27,7 @@ KNOWN_VERSIONS = "use QEMU 7.2 or 10.0"
 SILENCE_S = 120.0
 """A guest reports several times per second of its clock. If it says nothing for this long, it hangs."""
 
-_CPU = "Westmere,+xsave,+avx,+avx2,+fma,+f16c,+bmi1,+bmi2,+abm,+movbe"
+_CPU = "Westmere,level=13,+xsave,+xsaveopt,+avx,+avx2,+fma,+f16c,+bmi1,+bmi2,+abm,+movbe,+rdtscp,+adx"
 """x86-64-v3, without RDRAND, whose state is not part of a snapshot."""
 _KERNEL_OPTIONS = (
     "console=ttyS0 quiet panic=-1 nokaslr norandmaps mitigations=off init_on_alloc=0 audit=0 cryptomgr.notests "

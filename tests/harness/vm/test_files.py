@@ -81,7 +81,7 @@ def test_the_guest_cannot_write_outside_its_run(tmp_path, name):
 
 
 def test_a_script_brings_what_it_starts_but_no_directory_or_output(tmp_path):
-    script = f"#!/bin/sh\n# ./secret\ncd {tmp_path}; rm {tmp_path}/*; ./link -cp lib/* >{tmp_path}/log"
+    script = f"#!/bin/sh\n# ./secret\ncd {tmp_path}; rm {tmp_path}/*; $(dirname $0)/link -cp lib/* >{tmp_path}/log"
     create(tmp_path, {"start": script, **dict.fromkeys(["real/server", "lib/a.jar", "lib/key", "secret", "log"], "")})
     (tmp_path / "link").symlink_to("real/server")
     (contents := Contents()).add_command(["./start"], str(tmp_path))

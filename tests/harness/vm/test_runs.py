@@ -63,9 +63,10 @@ def test_a_native_failure_becomes_one_that_replays_from_a_new_image_and_can_be_i
 
     lines = (run / "history.jsonl").read_text().splitlines()
     command = "cp -r data $OUT; redis-cli -h $ADDRESS -p $PORT ping; cat /proc/$PID/comm"
+    command += f"; {shutil.copy(shutil.which('grep'), tmp_path)} -o avx2 /proc/cpuinfo"
     at = ["--at", f"{json.loads(lines[10])['time']}ns", "--exec", command]
     past = call(0, "replay", run, *SYSTEM, *at, "--out", "past")
-    assert past["output"].split() == ["PONG", "redis-server"]
+    assert past["output"].split() == ["PONG", "redis-server", "avx2"]
     assert Path("past/history.jsonl").read_text().splitlines() == lines[:10]
     assert any(path.stat().st_size for path in Path("past/data").rglob("*.aof"))
     shutil.rmtree("cache")
