@@ -189,7 +189,10 @@ def _inspect(box: BinaryIO) -> int | None:
                 os.sched_setscheduler(int(thread), os.SCHED_FIFO, os.sched_param(1))
     with open(box.name, "rb", buffering=0) as archive:
         archive.seek(mailbox.ARCHIVE)
-        subprocess.run([*entrance.prefix, "tar", "--extract", "--skip-old-files", "-C", "/"], stdin=archive, check=True)
+        # A replay that has diverged may be in its teardown. The host learns that from the history.
+        subprocess.run(
+            [*entrance.prefix, "tar", "--extract", "--skip-old-files", "-C", "/"], stdin=archive, check=False
+        )
     for name, text in scripts.items():
         Path(name).write_text(text)
         Path(name).chmod(0o755)
