@@ -41,11 +41,10 @@ def heal_unrecorded(say: Say) -> bool:
     try:
         for environment in ENVIRONMENTS.values():
             _run_coroutine(environment.reclaim_unrecorded(say))
-        remove_all_abandoned(say)
+        return remove_all_abandoned(say)
     except (EnvironmentFailure, OSError) as failure:
         say(f"not cleaned up: {failure}")
         return False
-    return True
 
 
 def _heal_run(log: AbandonedLog | UnreadableLog, say: Say) -> bool:

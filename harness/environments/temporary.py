@@ -50,18 +50,28 @@ def scratch_directory() -> Iterator[Path]:
             scratch.remove()
 
 
-def remove_all_abandoned(say: Callable[[str], None]) -> None:
-    """Remove the directories of every kind whose owners have died, and report each."""
-    for parent in {_parent_directory(), tempfile.gettempdir(), MEMORY_DIRECTORY}:
-        for kind in _KINDS:
-            remove_abandoned(f"splitbrain-{kind}-", say, parent)
+def remove_all_abandoned(say: Callable[[str], None]) -> bool:
+    """Remove the directories of every kind whose owners have died, and report each. Return whether none is left."""
+    parents = {_parent_directory(), tempfile.gettempdir(), MEMORY_DIRECTORY}
+    outcomes = [remove_abandoned(f"splitbrain-{kind}-", say, parent) for parent in parents for kind in _KINDS]
+    return all(outcomes)
 
 
-def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None, parent: str | None = None) -> None:
-    """Remove the directories whose owners have died, and report each; never those of other users."""
+def remove_abandoned(prefix: str, say: Callable[[str], None] = lambda line: None, parent: str | None = None) -> bool:
+    """Remove this user's directories whose owners have died, and report each. Return whether none is left.
+
+    One that cannot be removed stays for a later call: a child of its owner may still write there.
+    """
+    is_complete = True
     for path in sorted(Path(parent or _parent_directory()).glob(f"{prefix}*")):
-        if _remove_if_abandoned(path):
-            say(f"removed {path}, left by a harness that died")
+        try:
+            if _remove_if_abandoned(path):
+                say(f"removed {path}, left by a harness that died")
+        except OSError as error:
+            if os.path.lexists(path):  # or another process has just removed it
+                say(f"not cleaned up: {path}: {error}")
+                is_complete = False
+    return is_complete
 
 
 def _remove_if_abandoned(path: Path) -> bool:

@@ -57,8 +57,8 @@ class RemoteRun(msgspec.Struct, frozen=True):
 def connect(address: str, keep_all_files: bool, say: Say) -> Callable[[Iterable[Task]], Generator[Row, None, None]]:
     """Return an executor that runs tasks on the workers of the scheduler at `address`.
 
-    Of valid runs, only the results are copied back unless `keep_all_files` is set. Raises `UsageError` if no scheduler
-    answers, or if the workers have another version of splitbrain.
+    Of valid runs, only the results are copied back unless a warning cites a log or `keep_all_files` is set. Raises
+    `UsageError` if no scheduler answers, or if the workers have another version of splitbrain.
     """
 
     def report_lost_worker(event: tuple[float, Any]) -> None:
@@ -147,7 +147,8 @@ def run_remotely(assignment: Assignment, limits: RunLimits, keep_all: bool, swee
         merge_sweeps(scratch.path, msgspec.msgpack.decode(sweeps, type=dict[str, Sweep]))
         return pack_run(_run_in_store(scratch.path, assignment, limits, keep_all))
     finally:
-        scratch.remove()
+        with suppress(OSError):  # the result must not be lost over it; the next run tries again
+            scratch.remove()
 
 
 def _run_in_store(store: Path, assignment: Assignment, limits: RunLimits, keep_all_files: bool) -> RemoteRun:
@@ -156,7 +157,7 @@ def _run_in_store(store: Path, assignment: Assignment, limits: RunLimits, keep_a
     run.mkdir(parents=True)
     save(run / "job.json", assignment)
     row = run_task(Task(store=store, run=run, assignment=assignment, limits=limits), _get_worker_processes())
-    returns_all_files = keep_all_files or row.verdict is not Outcome.VALID
+    returns_all_files = keep_all_files or row.verdict is not Outcome.VALID or row.cites_log
     paths = [path for path in run.rglob("*") if path.is_file() and not path.is_symlink()]
     files = {
         str(path.relative_to(run)): path.read_bytes()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import shutil
 import signal
 import subprocess
 import sys
@@ -76,3 +78,24 @@ def test_an_owner_can_remove_its_directory() -> None:
     (scratch.path / "file").touch()
     scratch.remove()
     assert not scratch.path.exists()
+
+
+def test_a_directory_that_cannot_be_removed_is_named_and_left_for_later(tmp_path, monkeypatch) -> None:
+    busy, idle = (tmp_path / f"splitbrain-worker-{name}" for name in ("busy", "idle"))
+    for path in (busy, idle):
+        (path / "run").mkdir(parents=True)
+    rmtree = shutil.rmtree
+
+    def remove_unless_busy(path):
+        if path == busy:
+            raise OSError(errno.ENOTEMPTY, "Directory not empty")
+        rmtree(path)
+
+    lines: list[str] = []
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "rmtree", remove_unless_busy)
+        assert not remove_all_abandoned(lines.append)
+    assert (busy.exists(), idle.exists()) == (True, False)
+    assert any(str(busy) in line for line in lines)
+    assert remove_abandoned("splitbrain-worker-")
+    assert not busy.exists()
