@@ -67,6 +67,7 @@ class RunObservations(msgspec.Struct):
     - `missing_update`: why an episode could not begin, although the cluster was healed.
     - `is_first_start`: whether the faults hit the first start. An earlier cluster has then served clients without them.
     - `points`: how often the nodes came to each crash point; None without the disk layer.
+    - `warnings`: where the nemesis did less than was asked, by topic.
     - `ended_early_ns`: when `--fail-fast` saw a violation.
     - `main_phase_ends_ns`: when each main phase ended, if the time limit did not decide that.
     - `programs`, `images` and `system_version`: what the nodes run, which is found out once the cluster has formed.
@@ -112,3 +113,4 @@ class RunObservations(msgspec.Struct):
     programs: Mapping[Node, Program] = {}
     images: Mapping[str, str] = {}
     system_version: str = ""
+    warnings: Mapping[str, str] = {}

@@ -7,18 +7,25 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
+ContextsByPoint = Mapping[str, Sequence[str]]
+"""Names of points, each with some of its contexts. These tell its calls apart; see `agent.disk_layer.contexts`."""
 
-class Point(msgspec.Struct, frozen=True):
-    """A node that was held at the point `name` from about `time_ns` on. `path` is the real path below `node.data`."""
+
+class Point(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A node that was held at the point `name` from about `time_ns` on. `path` is the real path below `node.data`.
+
+    The `context` is None in runs that were stored without one.
+    """
 
     node: str
     name: str
     path: str
     time_ns: int
+    context: str | None = None
 
     def __str__(self) -> str:
         return f"`{self.name}` on {self.node}"
@@ -27,18 +34,40 @@ class Point(msgspec.Struct, frozen=True):
     def pattern(self) -> str:
         return format_exact_pattern(self.name)
 
+    @property
+    def context_pattern(self) -> str | None:
+        return format_context_pattern(self.context)
+
 
 def format_exact_pattern(name: str) -> str:
     """Return a regular expression that matches only this point. It is easier to read than that of `re.escape`."""
     return "^" + re.sub(r"[.^$*+?{}\[\]\\|()]", r"\\\g<0>", name) + "$"
 
 
+def format_context_pattern(context: str | None) -> str | None:
+    """Return a regular expression that matches only this context. None stands for any."""
+    return None if context is None else format_exact_pattern(context)
+
+
+def group_contexts(pairs: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    """Return the distinct contexts of each point, given pairs of a point and a context."""
+    grouped: dict[str, list[str]] = {}
+    for point, context in dict.fromkeys(pairs):
+        grouped.setdefault(point, []).append(context)
+    return grouped
+
+
 class PointWatch(msgspec.Struct, frozen=True):
-    """A request to hold each of the nodes at its next point that matches the pattern and is not skipped."""
+    """A request to hold each of the nodes at its next point that matches the pattern and is not skipped.
+
+    The call's context must match the pattern `context`, if there is one, and not be skipped either.
+    """
 
     nodes: tuple[str, ...]
     pattern: str
     skipped: tuple[str, ...] = ()
+    context: str | None = None
+    skipped_contexts: ContextsByPoint = {}
 
 
 class CrashPoints:
@@ -49,16 +78,18 @@ class CrashPoints:
 
     async def watch(self, node: str, watch: PointWatch) -> None:
         """Replace the node's watch. It need not be running."""
-        await self._call(node, "watch_points", {"pattern": watch.pattern, "skipped": watch.skipped})
+        arguments = msgspec.structs.asdict(watch)
+        del arguments["nodes"]
+        await self._call(node, "watch_points", arguments)
 
-    async def unwatch(self, node: str) -> list[str]:
+    async def unwatch(self, node: str) -> ContextsByPoint:
         """End the node's watch, and any hold that was not claimed. Return the points that it came to meanwhile."""
-        return msgspec.convert(await self._call(node, "watch_points", {"pattern": None}), list[str])
+        return msgspec.convert(await self._call(node, "watch_points", {"pattern": None}), dict[str, list[str]])
 
     async def claim(self, node: str, now_ns: int) -> Point | None:
         """Return the point at which the node is held, if any. It stays there until it is killed or released."""
         reply = msgspec.convert(await self._call(node, "claim_point", {}), dict[str, str] | None)
-        return None if reply is None else Point(node, reply["name"], reply["path"], now_ns)
+        return None if reply is None else Point(node, reply["name"], reply["path"], now_ns, reply["context"])
 
     async def find_state(self, node: str) -> str:
         """Return whether the node is still `held` at the claimed point, was `killed` there, or has been `released`."""
@@ -73,4 +104,13 @@ class CrashPoints:
         counts = Counter[str]()
         for node in nodes:
             counts.update(msgspec.convert(await self._call(node, "count_points", {}), dict[str, int]))
+        return counts
+
+    async def count_contexts(self, nodes: Sequence[str]) -> Counter[tuple[str, str]]:
+        """Return how often the nodes have come to each pair of a point and a context since their setup."""
+        counts = Counter[tuple[str, str]]()
+        for node in nodes:
+            reply = msgspec.convert(await self._call(node, "count_contexts", {}), dict[str, dict[str, int]])
+            for point, contexts in reply.items():
+                counts.update({(point, context): count for context, count in contexts.items()})
         return counts

@@ -10,7 +10,7 @@ from random import Random
 
 from msgspec import Struct
 
-from splitbrain.harness.environments.points import format_exact_pattern
+from splitbrain.harness.environments.points import format_context_pattern, format_exact_pattern
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
 from splitbrain.harness.explore.sweep import ERRORS, KILL, Aim
@@ -148,7 +148,8 @@ class Episodes(Struct, frozen=True):
         """Crash again while the cluster recovers from a crash."""
         first = [self._wait(0.1, 0.5), "start kill on all", "stop kill"]
         if aim.first is not None:  # a crash at a random moment hardly ever leaves an operation half done
-            reach = WaitForPoint(_FIRST_POINT_WAIT_S, ("any",), format_exact_pattern(aim.first))
+            context = format_context_pattern(aim.first_context)
+            reach = WaitForPoint(_FIRST_POINT_WAIT_S, ("any",), format_exact_pattern(aim.first), context=context)
             first = [self._wait(0.1, 0.5), str(reach), *self._crash(aim, "all")]
         elif aim.crash != KILL:  # only a power failure leaves something to repair
             first = self._lose_power()
@@ -202,11 +203,13 @@ class Episodes(Struct, frozen=True):
 
     def _reach_in_service(self, aim: Aim, role: str) -> list[str]:
         lead = self._wait(0.25, 0.5)  # drawn in any case, so that a retry has the same other draws
-        reach = WaitForPoint(self.guess_s if aim.is_guess else SERVICE_WAIT_S, (role,), aim.pattern)
+        seconds = self.guess_s if aim.is_guess else SERVICE_WAIT_S
+        reach = WaitForPoint(seconds, (role,), aim.pattern, context=format_context_pattern(aim.context))
         return [str(Wait(SURVEY_S)) if aim.is_survey else lead, str(reach)]
 
     def _reach_while_starting(self, aim: Aim, role: str) -> str:
-        return str(WaitForPoint(self.patience_s, (role,), aim.pattern, while_starting=True))
+        context = format_context_pattern(aim.context)
+        return str(WaitForPoint(self.patience_s, (role,), aim.pattern, while_starting=True, context=context))
 
     def _wait(self, *seconds: float) -> str:
         return str(Wait(self.random.choice(seconds)))

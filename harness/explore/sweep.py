@@ -4,6 +4,9 @@ There is no learning phase: a node is held at the first point that matches a pat
 that no run has seen before. Points and kinds of crash are swept together, since a power failure may undo the very
 operation that a kill would expose. An I/O error counts as a kind of crash here. Its point is the one before the call
 that fails.
+
+Every point is tried once first. The sweep then returns to renames, deletions and truncations, and after that to the
+other points and kinds of crash. Each return to a point aims at the `contexts` in which it was tried least.
 """
 
 from __future__ import annotations
@@ -12,16 +15,16 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from random import Random
-from typing import Annotated, Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
-from msgspec import Meta, Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
-from splitbrain.harness.environments.points import format_exact_pattern
+from splitbrain.harness.environments.points import ContextsByPoint, format_exact_pattern
+from splitbrain.harness.explore.contexts import Context, Contexts, PointName
 from splitbrain.harness.explore.profiles import RECOVERY, SERVICE
 from splitbrain.harness.untrusted import Count, Integer
 
-PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
 Crash = Literal[
     "kill", "lose", "torn",
     "failed-syncs", "failed-sync", "retried-sync", "failed-writes", "failed-write", "full-disk", "refused-write",
@@ -64,8 +67,19 @@ _RANKS: Mapping[Crash, Sequence[str]] = {
 """The points at which each kind of crash most often leaves a state that no other crash leaves, best first."""
 _LAST_RANK = 3
 
-_Cost = tuple[bool, int]
-"""Whether the profile has tried the point with any crash or this error, and a number that grows with each try."""
+
+class _Cost(NamedTuple):
+    """The lowest is tried next. A point `is_deferred` once it was tried, and its `amount` grows with each try."""
+
+    is_deferred: bool
+    amount: int
+
+
+_FURTHER_CONTEXT = _Cost(is_deferred=True, amount=-2)
+"""Of a kill at a rename, deletion or truncation in a new context. That is another call, and as good as a new point."""
+
+_SECOND_KILL = _Cost(is_deferred=True, amount=-1)
+"""Of a second kill at such a point. The first may have come while the file was empty, with nothing to lose."""
 
 _REPEAT_COST = 1
 """In service and in recovery, a point that only other profiles have hit loses a rank. Elsewhere it is a new state."""
@@ -87,7 +101,8 @@ class Aim(Struct, frozen=True):
     """Crash in this way at the first point that matches the pattern and is not skipped. `draw` seeds the episode.
 
     If it `is_guess`, there may be no such point. If it `is_survey`, the nodes first serve for long, to show rare ones.
-    With a `first` point, the same kind of crash there precedes the one in the recovery.
+    With a `first` point, the same kind of crash there precedes the one in the recovery. A retry names the
+    contexts of both points, whereas the sweep leaves out `skipped_contexts`.
     """
 
     crash: Crash
@@ -97,6 +112,9 @@ class Aim(Struct, frozen=True):
     is_guess: bool = False
     is_survey: bool = False
     first: str | None = None
+    context: str | None = None
+    first_context: str | None = None
+    skipped_contexts: ContextsByPoint = {}
 
     def matches(self, point: str) -> bool:
         return point not in self.skipped and re.search(self.pattern, point) is not None
@@ -106,6 +124,7 @@ class Failure(Struct, frozen=True):
     """A crash after which the run with that seed failed, last in that `campaign`.
 
     A run with stress settings may reach points that others cannot. `passes` counts the retries that have not failed.
+    A failure that was stored without a `context` is retried in any.
     """
 
     profile: str
@@ -117,13 +136,16 @@ class Failure(Struct, frozen=True):
     is_stressed: bool = False
     passes: Count = 0
     first: PointName | None = None
+    context: Context | None = None
+    first_context: Context | None = None
 
     def __str__(self) -> str:
         return f"{self.crash} at `{self.point}` in {self.profile}"
 
     @property
     def aim(self) -> Aim:
-        return Aim(self.crash, format_exact_pattern(self.point), (), self.draw, first=self.first)
+        aim = Aim(self.crash, format_exact_pattern(self.point), (), self.draw, context=self.context)
+        return replace(aim, first=self.first, first_context=self.first_context)
 
 
 class Sweep(Struct):
@@ -141,6 +163,7 @@ class Sweep(Struct):
     seen: list[PointName] = []
     absent: dict[str, list[PointName]] = {}
     surveyed: list[str] = []
+    contexts: Contexts = field(default_factory=Contexts)
 
     def choose(self, profile: str, activity: str, crashes: Sequence[Crash], random: Random) -> Aim:
         """Return the aim with the lowest cost among the reachable points, of which untried ones come first.
@@ -150,21 +173,30 @@ class Sweep(Struct):
         reachable = self.reachable.get(activity)
         crashes = self._take_turns(profile, crashes, reachable or self.seen)
         costs = {
-            (point, crash): self._compute_cost(profile, point, crash)
+            (point, crash): self._compute_cost(profile, activity, point, crash)
             for crash in crashes
             for point in _list_targets(reachable or (), crash)
         }
         if not costs:
-            return self._guess(profile, crashes, random, has_looked=reachable is not None)
+            return self._guess(profile, activity, crashes, random)
         best = min(costs.values())
-        if best[0] and KILL in crashes and (strays := self._list_strays(activity)):
+        if best.is_deferred and KILL in crashes and (strays := self._list_strays(activity)):
             return Aim(KILL, ".", tuple(sorted(self._list_known(KILL) - strays)), random.getrandbits(32), is_guess=True)
         crash = random.choice([crash for (_, crash), cost in costs.items() if cost == best])
-        aim, absent = self._aim(profile, crash, best, random), self.absent.get(activity, ())
+        aim = self._aim(profile, activity, crash, best, random)
+        absent = self.absent.get(activity, ())
         is_guess = all(point in absent for point, kind in costs if kind == crash and aim.matches(point))
-        is_survey = profile == SERVICE and best[0] and activity not in self.surveyed
+        is_survey = profile == SERVICE and best.is_deferred and activity not in self.surveyed
         aim = replace(aim, is_guess=is_guess, is_survey=is_survey)
-        return self._pair(aim, random, is_repeat=best[0]) if profile == RECOVERY else aim
+        if profile == RECOVERY:
+            aim = self._pair(aim, random, is_repeat=best > _SECOND_KILL)
+        return self._skip_tried_contexts(profile, activity, aim)
+
+    def _skip_tried_contexts(self, profile: str, activity: str, aim: Aim) -> Aim:
+        """Return the aim at those contexts of its points that have had its kind of crash least often."""
+        points = filter(aim.matches, self.hits.get(profile, ()))
+        skipped = {point: self.contexts.list_skipped(profile, activity, point, aim.crash) for point in points}
+        return replace(aim, skipped_contexts=skipped)
 
     def _pair(self, aim: Aim, random: Random, is_repeat: bool) -> Aim:
         """Let most recoveries begin with a crash at a point of service.
@@ -204,22 +236,26 @@ class Sweep(Struct):
         calls = min((ERRORS[crash].calls for crash in possible), key=lambda calls: tries[calls])
         return [crash for crash in possible if ERRORS[crash].calls == calls]
 
-    def _guess(self, profile: str, crashes: Sequence[Crash], random: Random, has_looked: bool) -> Aim:
+    def _guess(self, profile: str, activity: str, crashes: Sequence[Crash], random: Random) -> Aim:
         """Aim at the best kind of point, but not at one that earlier runs never saw or that an episode has missed."""
         ranks = [(_rank(point, crash), crash) for crash in crashes for point in _list_targets(self.seen, crash)]
         rank, crash = min(ranks, key=lambda pair: pair[0], default=(0, crashes[0]))
+        has_looked = activity in self.reachable
         rank = _LAST_RANK if has_looked else rank
-        aim = self._aim(profile, crash, (False, rank + _REPEAT_COST), random, rank)
+        aim = self._aim(profile, activity, crash, _Cost(False, rank + _REPEAT_COST), random, rank)
         return replace(aim, is_guess=has_looked or profile in self.hits)
 
-    def _aim(self, profile: str, crash: Crash, cost: _Cost, random: Random, rank: int | None = None) -> Aim:
+    def _aim(
+        self, profile: str, activity: str, crash: Crash, cost: _Cost, random: Random, rank: int | None = None
+    ) -> Aim:
         """Return the aim at all points that cost no more than this, be they known or not."""
-        skipped = [point for point in self._list_known(crash) if self._compute_cost(profile, point, crash) > cost]
-        rank = cost[1] if rank is None else rank
+        known = self._list_known(crash)
+        skipped = [point for point in known if self._compute_cost(profile, activity, point, crash) > cost]
+        rank = cost.amount if rank is None else rank
         if crash in ERRORS:
             pattern = f"^({'|'.join(f'before {call}' for call in ERRORS[crash].calls)}) "
         else:
-            is_any = cost[0] or rank >= _LAST_RANK
+            is_any = cost.is_deferred or rank >= _LAST_RANK
             pattern = "." if is_any else f"^({'|'.join(dict.fromkeys(_RANKS[crash][: rank + 1]))}) "
         return Aim(crash, pattern, tuple(sorted(skipped)), random.getrandbits(32))
 
@@ -231,19 +267,41 @@ class Sweep(Struct):
         """Return the points that no episode has hit or come to, and for which this activity has not waited yet."""
         return {*self.seen}.difference(self.absent.get(activity, ()), *self.reachable.values(), *self.hits.values())
 
-    def _compute_cost(self, profile: str, point: str, crash: Crash) -> _Cost:
+    def _compute_cost(self, profile: str, activity: str, point: str, crash: Crash) -> _Cost:
         hits = self.hits.get(profile, {}).get(point, {})
-        # What a torn write leaves is random, so it is worth more tries, and a second even after a failure.
-        tries, is_random = hits.get(crash, 0), crash == "torn"
-        kinds = (crash,) if crash in ERRORS else CRASHES
-        milder = kinds[: kinds.index(crash) + (0 if is_random and tries == 1 else 1)]
-        has_failed = any(failure.point == point and failure.crash in milder for failure in self.failures)
+        tries = hits.get(crash, 0)
+        rank = _rank(point, crash)
+        has_failed = self._has_failed(point, crash, tries)
+        # Each kind of I/O error takes its own path through the program, whereas any crash counts for all kinds.
+        was_tried = tries > 0 if crash in ERRORS else bool(hits)
+        has_new_context = was_tried and self.contexts.has_untried(profile, activity, point, crash)
+
+        if was_tried and crash == KILL and rank == 0 and not has_failed:
+            if has_new_context:
+                return _FURTHER_CONTEXT
+            if tries < 2:
+                return _SECOND_KILL
+
+        if has_new_context:
+            amount = rank + min(tries, 1)
+        elif crash == "torn":  # what it leaves is random, so it is worth more tries
+            amount = rank + tries
+        else:
+            amount = rank + 2 * tries
         failed_points = {failure.point for failure in self.failures if failure.crash == crash}
-        cost = _rank(point, crash) + tries * (1 if is_random else 2) + len(failed_points) // _FAILURES_PER_RANK
-        is_repeat = not hits and profile in (SERVICE, RECOVERY) and any(point in done for done in self.hits.values())
-        return bool(
-            tries if crash in ERRORS else hits
-        ) or has_failed, cost + _REPEAT_COST * is_repeat + _FAILURE_COST * has_failed
+        amount += len(failed_points) // _FAILURES_PER_RANK
+        if not hits and profile in (SERVICE, RECOVERY) and any(point in done for done in self.hits.values()):
+            amount += _REPEAT_COST
+        if has_failed:  # a known failure ends the run, and would hide the points that are left
+            amount += _FAILURE_COST
+        return _Cost(was_tried or has_failed, amount)
+
+    def _has_failed(self, point: str, crash: Crash, tries: int) -> bool:
+        """Return whether this kind of crash, or a milder one, has failed at the point."""
+        kinds = {crash} if crash in ERRORS else set(CRASHES[: CRASHES.index(crash) + 1])
+        if crash == "torn" and tries == 1:  # a second try leaves something else, and may show another bug
+            kinds.remove(crash)
+        return any(failure.point == point and failure.crash in kinds for failure in self.failures)
 
     def note_hit(self, profile: str, activity: str, point: str, crash: Crash, passed: Collection[str]) -> None:
         """Count a crash at the point. On the way there, the nodes `passed` others."""
@@ -271,9 +329,14 @@ class Sweep(Struct):
 
     def note_outcome(self, crash: Failure, has_failed: bool) -> None:
         """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""
-        earlier = [replace(other, passes=other.passes + 1) for other in self.failures if str(other) == str(crash)]
-        kept = [crash] if has_failed else [other for other in earlier if other.passes < _PASSES_TO_FORGET[crash.crash]]
-        self.failures = [*(other for other in self.failures if str(other) != str(crash)), *kept]
+        earlier = next((other for other in self.failures if str(other) == str(crash)), None)
+        others = [other for other in self.failures if str(other) != str(crash)]
+        if has_failed:
+            self.failures = [*others, crash]
+        elif earlier is not None and earlier.context in (None, crash.context):  # another call proves nothing
+            passed = replace(earlier, passes=earlier.passes + 1)
+            is_forgotten = passed.passes >= _PASSES_TO_FORGET[crash.crash]
+            self.failures = others if is_forgotten else [*others, passed]
 
     def merge(self, other: Sweep) -> None:
         """Add what a copy of this sweep has learned elsewhere. Both have the hits from before the copy."""
@@ -283,6 +346,7 @@ class Sweep(Struct):
                 own |= {crash: max(count, own.get(crash, 0)) for crash, count in counts.items()}
         self.reachable |= other.reachable
         self.absent |= other.absent
+        self.contexts.merge(other.contexts)
         self.surveyed = sorted({*self.surveyed, *other.surveyed})
         self.note_seen(other.seen)
         for failure in other.failures:

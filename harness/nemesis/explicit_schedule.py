@@ -18,7 +18,7 @@ from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
-from splitbrain.harness.nemesis.fault import AT, has_trigger
+from splitbrain.harness.nemesis.fault import AT, find_trigger_problem, has_trigger
 from splitbrain.harness.nemesis.history import (
     OVERTIME,
     RESOLVED,
@@ -47,6 +47,7 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
       actually injected. Leave it as None to let the harness choose the nodes when the fault begins.
     - `lasting` marks a persistent fault. Such a fault begins after all others have ended, and the cluster must recover
       while the fault is still active.
+    - `context` is a pattern for the context of the crash point in `asked["at"]`. None matches any.
 
     The two fields below describe the whole run rather than one fault. The harness sets them in the first `FaultWindow`
     of a recorded schedule, such as `Run.schedule`. You can omit them from a schedule that you write.
@@ -63,6 +64,7 @@ class FaultWindow(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     lasting: bool = False
     overtime_ns: Integer = 0
     tuning: str | None = None
+    context: str | None = None
 
     @property
     def has_trigger(self) -> bool:
@@ -114,8 +116,10 @@ def _fault_to_window(fault: RecordedFault, origin_ns: int, lasting: bool) -> Fau
     # A restart may end immediately, but a window must end after it begins.
     stopped_ns = fault.lifted_ns if fault.lifted_ns is not None or stop is None else stop.invoked_ns
     end_ns = None if stopped_ns is None else max(stopped_ns - origin_ns, begin_ns + 1)
-    asked = {**fault.asked, AT: begun.point.pattern} if begun.point else fault.asked
-    return FaultWindow(fault.name, begin_ns, end_ns, asked, begun.resolved, lasting)
+    window = FaultWindow(fault.name, begin_ns, end_ns, fault.asked, begun.resolved, lasting)
+    if not begun.point:
+        return window
+    return replace(window, asked={**fault.asked, AT: begun.point.pattern}, context=begun.point.context_pattern)
 
 
 def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[str] | None = ()) -> list[str]:
@@ -133,6 +137,8 @@ def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[s
             unknown_names.add(window.fault)
         elif problem := fault_type(window.fault, custom).find_problem(window.asked):
             problems.append(f"{where}: {problem}")
+        if problem := _find_context_problem(window):
+            problems.append(f"{where}: {problem}")
         if not 0 <= window.overtime_ns <= _MAX_OVERTIME_NS:
             problems.append(f"{where}: overtime_ns must be from 0 to {_MAX_OVERTIME_NS}")
         if not 0 <= window.begin_ns < _end_ns(window):
@@ -142,6 +148,15 @@ def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[s
             if later.begin_ns < _end_ns(earlier):
                 problems.append(f"schedule: {short(fault)} at {later.begin_ns / 1e9:g} s: overlaps the one before it")
     return problems
+
+
+def _find_context_problem(window: FaultWindow) -> str | None:
+    if window.context is None:
+        return None
+    if AT not in window.asked:
+        return f"`context` needs a crash point; add `{AT}` to `asked`"
+    problem = find_trigger_problem(None, window.context, AT)
+    return problem and problem.replace(f"{AT}=", "`context`", 1)
 
 
 def _end_ns(window: FaultWindow) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import filterfalse
 from random import Random
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.points import Point, PointWatch
+from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
@@ -31,7 +32,7 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
-from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher
+from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, warn_of_missed_context
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _POLL_S = 0.1
@@ -49,17 +50,23 @@ class _StepFailedError(Exception):
 class Script(Struct, frozen=True):
     """The steps of a round. If `is_watched`, the first one's watch has begun.
 
-    The last wait for a point passes by the `skipped` ones. If it `is_episode`, a wait for an update is prompt, and
-    under a fault it ends once a node has exited by itself. Other scenarios must keep their timing in the simulator.
+    The last wait for a point passes by the `skipped` ones, and by others in their `skipped_contexts`. If it
+    `is_episode`, a wait for an update is prompt, and under a fault it ends once a node has exited by itself. Other
+    scenarios must keep their timing in the simulator.
     """
 
     steps: Sequence[Step]
     skipped: tuple[str, ...] = ()
     is_watched: bool = False
     is_episode: bool = False
+    skipped_contexts: ContextsByPoint = {}
 
-    def list_skipped(self, step: WaitForPoint) -> tuple[str, ...]:
-        return self.skipped if step == [other for other in self.steps if isinstance(other, WaitForPoint)][-1] else ()
+    def build_watch(self, step: WaitForPoint, nodes: tuple[Node, ...]) -> PointWatch:
+        """Return the watch of one of the steps, on these nodes."""
+        waits = [other for other in self.steps if isinstance(other, WaitForPoint)]
+        if step != waits[-1]:
+            return PointWatch(nodes, step.pattern, context=step.context)
+        return PointWatch(nodes, step.pattern, self.skipped, step.context, self.skipped_contexts)
 
 
 class Played(Struct):
@@ -72,10 +79,15 @@ class Played(Struct):
     steps: list[Step] = []
     problem: str | None = None
     point: Point | None = None
-    passed: Sequence[str] = ()
+    passed: ContextsByPoint = {}
     has_missed: bool = False
     completed: int = 0
     """How many steps were carried out."""
+    reached: list[Point] = []
+    """The point at which each wait for one has ended."""
+    fallback: Script | None = None
+    """The script to play next, if a point came only in other contexts than its step asked for. `warnings` says so."""
+    warnings: Mapping[str, str] = {}
 
 
 class ScenarioPlayer:
@@ -191,10 +203,10 @@ class ScenarioPlayer:
     def _build_watch(self, step: WaitForPoint, script: Script) -> PointWatch:
         """Return the step's watch. Before a step has chosen the nodes of `previous`, they may be any."""
         nodes = self._environment.nodes if PREVIOUS in step.roles else self._find_nodes(step.roles)
-        return PointWatch(nodes, step.pattern, script.list_skipped(step))
+        return script.build_watch(step, nodes)
 
     async def _wait_for_point(self, step: WaitForPoint, script: Script, index: int) -> Trigger | None:
-        watch = PointWatch(self._find_nodes(step.roles), step.pattern, script.list_skipped(step))
+        watch = script.build_watch(step, self._find_nodes(step.roles))
         if not (isinstance(script.steps[index - 1], Start | Stop) if index else script.is_watched):
             await self._points.watch(watch)
         deadlines_ns = [self._deadline_ns(step.seconds)]
@@ -214,11 +226,20 @@ class ScenarioPlayer:
         self._played.passed = self._points.passed
         if trigger is not None and trigger.point is not None:
             self._roles[SOURCE] = (trigger.node,)
-            self._played.steps[index] = replace(step, pattern=trigger.point.pattern)
+            self._played.steps[index] = replace(
+                step, pattern=trigger.point.pattern, context=trigger.point.context_pattern
+            )
+            self._played.reached.append(trigger.point)
         elif not self._is_cancelled():
             self._played.steps[index:], self._played.has_missed = [], True
             when = "while starting" if step.while_starting else f"within {step.seconds:g} s"
             missing = f"no {'new ' if watch.skipped else ''}point that matches /{short(step.pattern)}/"
+            if step.context is not None and any(re.search(step.pattern, point) for point in self._played.passed):
+                missing += f" in context /{short(step.context)}/"
+                steps = list(script.steps)
+                steps[index] = replace(step, context=None)
+                self._played.fallback = replace(script, steps=steps)
+                self._played.warnings = warn_of_missed_context(watch)
             raise _StepFailedError(f"{', '.join(watch.nodes)} reached {missing} {when}")
         return trigger
 

@@ -49,7 +49,8 @@ _UNUSED_INTERVAL_S = 10.0
 
 _FORMS = (
     "`wait 2s`, `start FAULT`, `start FAULT on ROLE`, `stop FAULT`, `next round`, or `wait up to 10s for` followed by "
-    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/`, `a new leader`, `an update` or `the first update`"
+    "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/ [in context /PATTERN/]`, `a new leader`, "
+    "`an update` or `the first update`"
 )
 
 
@@ -77,15 +78,19 @@ class WaitForPoint(Struct, frozen=True):
     """Wait until one of the nodes is held at a crash point that matches the pattern.
 
     With `while_starting`, give up soon after the nodes have begun to answer. A first step then means their first start.
+    `context` is a pattern for the context of the call, which tells the calls at one point apart.
     """
 
     seconds: float
     roles: Roles
     pattern: str
     while_starting: bool = False
+    context: str | None = None
 
     def __str__(self) -> str:
         wait = f"wait up to {_format_duration(self.seconds)} for {', '.join(self.roles)} to reach /{self.pattern}/"
+        if self.context is not None:
+            wait += f" in context /{self.context}/"
         return f"{wait} while starting" if self.while_starting else wait
 
 
@@ -225,9 +230,8 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
             raise ValueError(problem.replace(f"{ON}=", "the pattern", 1))
         return WaitForLog(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3])
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +reach +/(.*)/( +while +starting)?", text):
-        if problem := find_trigger_problem(None, match[3], AT):
-            raise ValueError(problem.replace(f"{AT}=", "the pattern", 1))
-        return WaitForPoint(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3], bool(match[4]))
+        pattern, context = _split_point_patterns(match[3])
+        return WaitForPoint(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), pattern, bool(match[4]), context)
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +(?:(a +new +leader)|(?:an|(the +first)) +update)", text):
         seconds = _DURATION.parse(match[1]) / 1000
         return WaitForLeader(seconds) if match[2] else WaitForUpdate(seconds, is_first=bool(match[3]))
@@ -238,6 +242,16 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
     if match := re.fullmatch(r"stop +([^\s:]+)", text):
         return Stop(match[1])
     raise ValueError(f"write {_FORMS}")
+
+
+def _split_point_patterns(text: str) -> tuple[str, str | None]:
+    """Return the patterns of the point and of its context, given `unlink` or `unlink/ in context /rename`."""
+    patterns = re.split(r"/ +in +context +/", text, maxsplit=1)
+    for name, pattern in zip(("the pattern", "the context"), patterns, strict=False):
+        if problem := find_trigger_problem(None, pattern, AT):
+            raise ValueError(problem.replace(f"{AT}=", name, 1))
+    context = patterns[1] if len(patterns) > 1 else None
+    return patterns[0], context
 
 
 def _split_roles(text: str) -> Roles:

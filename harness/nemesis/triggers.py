@@ -6,23 +6,26 @@ fault on that thread would miss the events of that election. So each type of tri
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from random import Random
 
+from msgspec.structs import replace
+
 from splitbrain.harness.environments.base import FaultActions
-from splitbrain.harness.environments.points import PointWatch
+from splitbrain.harness.environments.points import PointWatch, group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import AT, ON, TRIGGERS, find_target
 from splitbrain.harness.nemesis.faults.events import ANY, COMMON_EVENT, DEFAULT_POLICY, RARE_EVENTS
-from splitbrain.harness.nemesis.history import Continued, Skipped
+from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
 from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
-from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, TraceWatcher
+from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, TraceWatcher, warn_of_missed_context
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.nodes.runtime import Future
 
@@ -31,6 +34,9 @@ _TRIGGER_TIMEOUT_S = 2.0
 
 _EARLY_LINE_NS = 1_000_000_000
 """How much earlier than in the recorded run a log line may come, and still trigger a scheduled fault."""
+
+_CONTEXT_SEARCH_SHARE = 0.25
+"""The share of the time limit that a fault with `at=` may spend waiting for contexts that it has not hit yet."""
 
 _MIN_DURATION_S = {"cut": 0.3, "pause": 0.2}
 _RETRY_S = 0.1
@@ -62,6 +68,7 @@ class TriggerScheduler:
         self._limit_s = limit_s
         self._origin_ns = environment.now_ns()
         self._deadlines = Deadlines.for_run(self._origin_ns, limit_s)
+        self.warnings: dict[str, str] = {}
 
     async def run_during(
         self, phase: Awaitable[None], faults: Sequence[RecurringFault], schedule: Schedule | None
@@ -131,26 +138,67 @@ class TriggerScheduler:
                 await self._stop_after(name, (0.5 + self._random.random()) * build_cycle(fault).on_s)
 
     async def _inject_at_points(self, fault: RecurringFault) -> None:
-        """Inject the fault at matching points. Without pauses, a common point would end all service."""
-        name, mean_s = fault.fault.name, min(build_cycle(fault).on_s, self._limit_s / 10)
+        """Inject the fault at matching points. Without pauses, a common point would end all service.
+
+        At first, skip the contexts that were hit, or the second of two calls in a row would never get a turn.
+        """
+        name = fault.fault.name
+        mean_s = min(build_cycle(fault).on_s, self._limit_s / 10)
+        watch = PointWatch(self._environment.nodes, str(fault.given[AT]))
+        hits: list[tuple[str, str]] = []
+        search_ns = int(_CONTEXT_SEARCH_SHARE * self._limit_s * 1e9)
         while await self._sleep((0.5 + self._random.random()) * mean_s):
-            if (completion := await self._start_at_point(name, random_request(fault, self._random))) is None:
+            request = random_request(fault, self._random)
+            completion = None
+            if hits and search_ns > 0:
+                began_ns = self._environment.now_ns()
+                untried = replace(watch, skipped_contexts=group_contexts(hits))
+                completion = await self._start_at_point(name, request, untried, until_ns=began_ns + search_ns)
+                search_ns -= self._environment.now_ns() - began_ns
+            if completion is None:
+                completion = await self._start_at_point(name, request, watch)
+            if completion is None:
                 return
-            if not isinstance(completion.value, Skipped):
+            outcome = completion.value
+            if isinstance(outcome, Begun) and outcome.point and outcome.point.context:
+                hits.append((outcome.point.name, outcome.point.context))
+            if not isinstance(outcome, Skipped):
                 await self._stop_after(name, (0.5 + self._random.random()) * mean_s)
 
+    async def _start_at_scheduled_point(self, window: FaultWindow, resolved: Mapping[str, object] | None) -> bool:
+        """Start the fault at its point, and return whether that came in time.
+
+        Its context gets three quarters of the time that is left. If it does not come, any other will do.
+        """
+        watch = PointWatch(self._environment.nodes, str(window.asked[AT]), context=window.context)
+        if window.context is not None:
+            last_ns = self._deadlines.last_begin_ns
+            until_ns = last_ns - (last_ns - self._environment.now_ns()) // 4
+            if await self._start_at_point(window.fault, window.asked, watch, resolved, until_ns) is not None:
+                return True
+        completion = await self._start_at_point(window.fault, window.asked, replace(watch, context=None), resolved)
+        if completion is not None and window.context is not None:
+            self.warnings |= warn_of_missed_context(watch)
+        return completion is not None
+
     async def _start_at_point(
-        self, name: str, request: Mapping[str, object], resolved: Mapping[str, object] | None = None
+        self,
+        name: str,
+        request: Mapping[str, object],
+        watch: PointWatch,
+        resolved: Mapping[str, object] | None = None,
+        until_ns: float = math.inf,
     ) -> Completion | None:
-        """Start the fault once a node is held at a point that the request asks for. None if there is none in time."""
-        environment, watch = self._environment, PointWatch(self._environment.nodes, str(request[AT]))
+        """Start the fault once the watch holds a node. None if it holds none in time."""
+
+        def is_over() -> bool:
+            return self._environment.now_ns() >= min(until_ns, self._deadlines.last_begin_ns) or self._has_ended_early()
+
         self._pending_operations += 1  # so that no node is still watched when the cluster has to recover
         with suppress(EnvironmentFailure):  # the next observation of the node reports it
             try:
                 await self._points.watch(watch)
-                trigger = await self._points.wait_for_trigger(
-                    watch, lambda: environment.now_ns() >= self._deadlines.last_begin_ns or self._has_ended_early()
-                )
+                trigger = await self._points.wait_for_trigger(watch, is_over)
                 completion = await self._start(name, request, resolved, trigger) if trigger else None
                 await self._points.release()
                 return completion
@@ -206,7 +254,7 @@ class TriggerScheduler:
                 return
             is_at_source = find_target(fault_type(window.fault), window.asked) == SOURCE
             if AT in window.asked:
-                if await self._start_at_point(window.fault, window.asked, None if is_at_source else resolved) is None:
+                if not await self._start_at_scheduled_point(window, None if is_at_source else resolved):
                     return
                 begin_ns = self._environment.now_ns()
             elif ON in window.asked:

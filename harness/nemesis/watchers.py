@@ -7,7 +7,8 @@ from collections.abc import Callable, Collection
 from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Node
-from splitbrain.harness.environments.points import CrashPoints, PointWatch
+from splitbrain.harness.environments.points import ContextsByPoint, CrashPoints, PointWatch, group_contexts
+from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults.events import ANY, FOLLOW_UPS, RARE_EVENTS
 from splitbrain.harness.nemesis.targets import Trigger
 from splitbrain.harness.nodes.runtime import Future
@@ -164,7 +165,7 @@ class PointWatcher:
         self._random = random
         self._held: Node | None = None
         self._is_watching = False
-        self.passed: list[str] = []
+        self.passed: ContextsByPoint = {}
         """The points that the nodes came to during the last watch."""
 
     @property
@@ -188,7 +189,9 @@ class PointWatcher:
             else:
                 await environment.sleep(_POINT_POLL_S)
         passed, self._is_watching = await environment.on_all(environment.nodes, points.unwatch), False
-        self.passed = sorted({point for node in watch.nodes for point in passed[node]})
+        self.passed = group_contexts(
+            (point, context) for node in watch.nodes for point, contexts in passed[node].items() for context in contexts
+        )
         return trigger
 
     async def end(self) -> None:
@@ -203,3 +206,14 @@ class PointWatcher:
         node, self._held = self._held, None
         if node is not None:
             await self._points.release(node)
+
+
+def warn_of_missed_context(watch: PointWatch) -> dict[str, str]:
+    """Return the warning, by topic, that the watch was repeated without its context.
+
+    That is better than to give up, because the fix of a bug often keeps the point and changes the call before it.
+    """
+    missed = f"no node reached /{short(watch.pattern, 200)}/ in context /{short(watch.context or '', 200)}/"
+    return {
+        "context": f"{missed}, so the point was tried in any context; if the program has changed, update the context"
+    }

@@ -48,7 +48,7 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         results,
         failovers=failovers if system.has_leader else UNSET,
         expects_failover=expects_failover,
-        warnings={} if is_cut_short else warnings,
+        warnings={} if is_cut_short else {**warnings, **observations.warnings},
     )
 
 

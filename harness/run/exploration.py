@@ -16,6 +16,7 @@ from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import PAUSED
 from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, SURVEY_S, Episodes
@@ -62,6 +63,8 @@ class ExploredRounds:
         self._aim: Aim | None = None
         self._retry: Failure | None = None
         """The failure at which the current episode aims."""
+        self._fallback: Script | None = None
+        """The rest of a retry that has missed its context."""
         self._retried: list[str] = []
         self._warnings: dict[str, str] = {}
         self._has_time = True
@@ -86,6 +89,8 @@ class ExploredRounds:
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         test, is_first, self._began_ns = self._test, not self._began_ns, cluster.environment.now_ns() or 1
+        if self._fallback is not None:
+            return self._fallback
         if is_first and test.revision and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
         self._aim = aim = self._choose_aim() if self._has_points else None
@@ -94,15 +99,17 @@ class ExploredRounds:
         steps = parse_scenario(self._create_episodes(cluster, patience_s).draw(self._profile, aim))
         if test.revision and self._has_updates and not test.crashes_first_start:
             steps.insert(0, WaitForUpdate(self._update_limit_s))
-        return Script(steps, aim.skipped if aim else (), is_episode=bool(test.revision))
+        script = Script(steps, is_episode=bool(test.revision))
+        return script if aim is None else replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
 
     async def choose_control_script(self, cluster: Cluster) -> Script | None:
         """Learn the points of the first start, and cut the power after it, unless the nodes have written nothing."""
         if (points := cluster.environment.points) is None:
             return None
-        passed = await points.count(self._test.nodes)
+        passed = group_contexts(await points.count_contexts(self._test.nodes))
         with self._memory.open() as sweep:
             sweep.reachable.setdefault(self._activity, sorted(passed))
+            sweep.contexts.note_passed(self._activity, passed)
             crashes = [crash for crash in self._crashes if crash != KILL and passed and self._has_updates]
             retry = self._choose_retry(sweep, is_control=True)
             self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
@@ -121,11 +128,12 @@ class ExploredRounds:
         environment, points = cluster.environment, cluster.environment.points
         assert points is not None
         with suppress(EnvironmentFailure):  # the episode reports it
-            before = await points.count(environment.nodes)
+            before = await points.count_contexts(environment.nodes)
             await environment.sleep(SURVEY_S)
-            passed = await points.count(environment.nodes) - before
+            passed = group_contexts(await points.count_contexts(environment.nodes) - before)
             with self._memory.open() as sweep:
                 sweep.note_survey(self._activity, passed)
+                sweep.contexts.note_passed(self._activity, passed)
 
     async def _time_restart(self, cluster: Cluster) -> None:
         """Measure how long the first node that is restarted takes to answer."""
@@ -165,36 +173,71 @@ class ExploredRounds:
         return replace(next(fault for fault in faults if fault.fault.name == spec.name), given=spec.given)
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
-        aim, self._aim = self._aim, None
-        if aim is None:
+        self._warnings |= played.warnings
+        self._fallback = played.fallback
+        if self._aim is None or self._fallback is not None:
             return
-        point, seed = None, self._test.seed
+        aim = self._aim
+        self._aim = None
         if played.point is not None and not played.has_missed:
-            point, self._hits, self._misses = played.point.name, self._hits + 1, []
+            self._hits += 1
+            self._misses = []
             self._longest_wait_s = max(self._longest_wait_s or 0, (played.point.time_ns - self._began_ns) / 1e9)
+            self._note_hit(self._describe_crash(aim, played.point.name, played), played, has_failed)
         elif awaits_first_update(played.steps):
-            point = None if played.problem else FIRST_UPDATES
-        elif self._retry is None and not has_failed:
-            self._misses.append(played.problem)
+            if not played.problem:
+                self._note_hit(self._describe_crash(aim, FIRST_UPDATES, played), played, has_failed)
+        elif not has_failed:
+            if self._retry is None:
+                self._misses.append(played.problem)
+            if played.has_missed:
+                self._note_miss(aim, played)
+
+    def _describe_crash(self, aim: Aim, point: str, played: Played) -> Failure:
+        """Return all that is needed to repeat the episode's crash, in case it has failed."""
+        return Failure(
+            self._profile,
+            point,
+            aim.crash,
+            self._test.seed,
+            aim.draw,
+            self._campaign,
+            self._is_stressed,
+            first=aim.first,
+            context=played.point.context if played.point else None,
+            first_context=played.reached[0].context if aim.first else None,
+        )
+
+    def _note_hit(self, crash: Failure, played: Played, has_failed: bool) -> None:
         with self._memory.open() as sweep:
-            if point is not None:
-                sweep.note_hit(self._profile, self._activity, point, aim.crash, played.passed)
-                crash = Failure(self._profile, point, aim.crash, seed, aim.draw, self._campaign, self._is_stressed)
-                sweep.note_outcome(replace(crash, first=aim.first), has_failed)
-                self._retried += [str(crash)] if self._retry or has_failed else []
-                self._warnings.pop(f"avoided {crash}", None)
-            elif played.has_missed and not has_failed and (retry := self._retry) is not None:
+            sweep.note_hit(self._profile, self._activity, crash.point, crash.crash, played.passed)
+            sweep.contexts.note_passed(self._activity, played.passed)
+            if crash.context is not None:
+                sweep.contexts.note_hit(self._profile, crash.point, crash.context, crash.crash)
+            if self._retry is not None and not has_failed:
+                sweep.note_outcome(self._retry, has_failed=False)  # also if a fix has removed its context
+            else:
+                sweep.note_outcome(crash, has_failed)
+        if self._retry is not None or has_failed:
+            self._retried.append(str(crash))
+        self._warnings.pop(f"avoided {crash}", None)
+
+    def _note_miss(self, aim: Aim, played: Played) -> None:
+        retry = self._retry
+        with self._memory.open() as sweep:
+            if retry is not None:
                 sweep.note_outcome(retry, has_failed=False)  # a fix may have removed the point
                 self._retried.append(str(retry))
                 self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
-            elif played.has_missed and not has_failed and (aim.first is None or played.point is not None):
+            elif aim.first is None or played.point is not None:
                 sweep.note_miss(self._activity, played.passed, aim)
+                sweep.contexts.note_miss(self._activity, played.passed)
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Without points, an incomplete round is no reason to exceed the time limit: its faults were real."""
         self._has_time = measure_rounds(rounds) < self._test.time_limit_s
         is_untested = self._has_points and not self._hits and len(self._misses) < MAX_INCOMPLETE_ROUNDS
-        return self._has_time or is_untested
+        return self._has_time or is_untested or self._fallback is not None
 
     def amend(self, results: Results) -> Results:
         """Remember the run's points. Add the failed ones that it retried, and those that its campaign has yet to."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from msgspec.structs import replace
+
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
@@ -22,6 +24,8 @@ class ScenarioRounds:
     def __init__(self, test: Test) -> None:
         self._rounds, self._time_limit_s = split_rounds(test.steps), test.time_limit_s
         self._count = 0
+        self._fallback: Script | None = None
+        self._warnings: dict[str, str] = {}
         self.fault_specs = tuple(list_specs(test.steps))
         self.records_steps = len(self._rounds) > 1 or any(isinstance(step, WaitForPoint) for step in self._rounds[0])
         self.random = Random(f"{test.seed}/scenario")
@@ -30,7 +34,7 @@ class ScenarioRounds:
         return None
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
-        return Script(self._rounds[self._count % len(self._rounds)])
+        return self._fallback or Script(self._rounds[self._count % len(self._rounds)])
 
     async def choose_control_script(self, cluster: Cluster) -> None:
         return None
@@ -39,10 +43,14 @@ class ScenarioRounds:
         return faults[self.fault_specs.index(spec)]
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
-        self._count += 1
+        self._fallback = played.fallback
+        self._warnings |= played.warnings
+        if played.fallback is None:
+            self._count += 1
 
     def amend(self, results: Results) -> Results:
-        return results
+        return replace(results, warnings={**results.warnings, **self._warnings})
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
-        return len(rounds) < len(self._rounds) or needs_another_round(rounds, self._time_limit_s)
+        is_unfinished = self._fallback is not None or self._count < len(self._rounds)
+        return is_unfinished or needs_another_round(rounds, self._time_limit_s)

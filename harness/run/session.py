@@ -271,6 +271,7 @@ class Session:
         random = Random(f"{test.seed}/events")
         triggers = TriggerScheduler(self.environment, injector, random, test.time_limit_s, self._has_ended_early)
         await triggers.run_during(self._drive_workload(driver, timed, began_ns), transient, test.schedule)
+        self.observations.warnings = triggers.warnings
         if self._has_ended_early() or test.max_operations:
             self.observations.main_phase_ends_ns = [self.environment.now_ns()]
 
@@ -438,7 +439,7 @@ class Session:
         assert step is not None
         roles = assign_roles(self.test.nodes, has_leader=False)
         watched = tuple(node for node in self.test.nodes if any(node in roles[role] for role in step.roles))
-        self.environment.first_start_watch = PointWatch(watched, step.pattern, script.skipped)
+        self.environment.first_start_watch = script.build_watch(step, watched)
 
     async def _crash_first_start(self, script: Script) -> bool:
         """Play the steps, and return whether they reached their point. The cluster must form after that."""

@@ -148,4 +148,4 @@ def _drop_triggers(window: FaultWindow, *keys: str) -> FaultWindow:
     asked = {key: value for key, value in window.asked.items() if key not in (NODES, *keys)}
     fault = fault_type(window.fault)
     has_lost_source = find_target(fault, asked) == SOURCE and ON not in asked
-    return replace(window, asked={**asked, str(fault.aim()): "one"} if has_lost_source else asked)
+    return replace(window, asked={**asked, str(fault.aim()): "one"} if has_lost_source else asked, context=None)

@@ -2,8 +2,10 @@
 
     rename    a snapshot gets its final name before its content is synced
     unlink    the log is deleted before the snapshot that replaces it is durable
+    twins     the same, but a harmless deletion of the log has the same point
+    copies    both copies of a marker are deleted before they are replaced, and the next start needs one
     epoch     the file `epoch` names the new log before that log is written
-    recovery  recovery rewrites the log in place
+    recovery  recovery rewrites the file `identity` in place
     identity  the first start creates the file `identity` before it writes it, and no later start accepts an empty one
     unsynced  the first start never syncs that file
     fsync, write, full
@@ -25,7 +27,21 @@ from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 from typing import ClassVar
 
-BUGS = ("rename", "unlink", "epoch", "recovery", "identity", "unsynced", "fsync", "write", "full", "snapshot", "retry")
+BUGS = (
+    "rename",
+    "unlink",
+    "epoch",
+    "recovery",
+    "identity",
+    "unsynced",
+    "fsync",
+    "write",
+    "full",
+    "snapshot",
+    "retry",
+    "twins",
+    "copies",
+)
 
 
 def write_all(file, content):
@@ -42,6 +58,8 @@ class Store:
         if bug != "memory":
             self.identify()
             self.recover()
+        if bug == "copies":
+            self.restore_copies()
 
     def identify(self):
         path = self.directory / "identity"
@@ -51,6 +69,8 @@ class Store:
             (self.write_synced if self.bug == "identity" else self.replace)(path, b"1")
         elif not path.read_bytes():
             sys.exit("the identity is empty")
+        elif self.bug == "recovery":
+            self.write_synced(path, b"1")
 
     def recover(self):
         if snapshots := self.list_snapshots():
@@ -62,9 +82,19 @@ class Store:
             if line.endswith(b"\n") and (record := json.loads(line))[0] > self.index:
                 self.index, key, self.registers[key] = record
                 self.records.append(line)
-        (self.write_synced if self.bug == "recovery" else self.replace)(self.log_path, b"".join(self.records))
+        self.replace(self.log_path, b"".join(self.records))
         self.sync_directory()
         self.log = self.log_path.open("ab", buffering=0)
+
+    def restore_copies(self):
+        if self.index and not any(self.directory.glob("copy.*")):
+            sys.exit("no copy is left")
+        self.create_copies()
+
+    def create_copies(self):
+        for number in (1, 2):
+            with (self.directory / f"copy.{number}").open("ab") as file:
+                file.write(b"1")
 
     @property
     def log_path(self):
@@ -115,7 +145,11 @@ class Store:
 
     def take_snapshot(self):
         path, content = self.directory / f"snapshot.{self.index:09}", json.dumps([self.index, self.registers]).encode()
-        if self.bug == "unlink":
+        if self.bug == "copies":
+            (self.directory / "copy.1").unlink()
+            (self.directory / "copy.2").unlink()
+            self.create_copies()
+        if self.bug in ("unlink", "twins"):
             self.log_path.unlink()
         if self.bug == "rename":
             with path.with_suffix(".tmp").open("wb", buffering=0) as file:
@@ -136,6 +170,8 @@ class Store:
         files = [(self.log_path, b"".join(self.records)), (self.directory / "epoch", b"%d" % self.epoch)]
         for path, content in reversed(files) if self.bug == "epoch" else files:
             self.replace(path, content)
+        if self.bug == "unlink":  # so that the harmful deletion is the only call at its point
+            old = old.rename(self.directory / "retired")
         old.unlink()
 
     def replace(self, path, content):

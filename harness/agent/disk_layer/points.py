@@ -13,7 +13,7 @@ import errno
 import re
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,18 +22,30 @@ from typing import NamedTuple
 from ..measurements import HELD, KILLED, RELEASED
 from . import protocol
 from .connection import Connection, Handler, Request
+from .contexts import Contexts
 from .inodes import format_path
 from .labels import OPERATIONS, Labeller
 from .protocol import Opcode
 from .sync import is_being_killed
 
-VERBS = ("watch_points", "claim_point", "find_hold_state", "release_point", "note_kill", "count_points")
+VERBS = (
+    "watch_points",
+    "claim_point",
+    "find_hold_state",
+    "release_point",
+    "note_kill",
+    "count_points",
+    "count_contexts",
+)
 
 MAX_HOLD_S = 7.0
 """Less than the 10 s after which a daemon counts as failed, since some of its verbs may wait for a held call."""
 
 MAX_POINTS = 1000
 """A program whose file names all differ has no end of points. Those beyond this number are ignored."""
+
+MAX_CONTEXTS = 32
+"""How many contexts of a point are reported. A node can be held in further ones all the same."""
 
 _KILL_POLL_S = 0.005
 _NEED_SPACE = (Opcode.WRITE, Opcode.CREATE, Opcode.FALLOCATE)
@@ -50,6 +62,7 @@ class _Call(NamedTuple):
 @dataclass
 class _Hold:
     point: str
+    context: str
     path: bytes
     deadline: float
     state: str = HELD
@@ -59,6 +72,13 @@ class _Hold:
 class _Watch(NamedTuple):
     pattern: re.Pattern[str]
     skipped: frozenset[str]
+    context: re.Pattern[str]
+    skipped_contexts: Mapping[str, Collection[str]]
+
+    def matches(self, point: str, context: str) -> bool:
+        if point in self.skipped or context in self.skipped_contexts.get(point, ()):
+            return False
+        return bool(self.pattern.search(point) and self.context.search(context))
 
 
 class CrashPoints:
@@ -68,8 +88,10 @@ class CrashPoints:
         self._labeller, self._connection = labeller, connection
         self._has_hold = threading.Condition(lock)
         self._counts: Counter[str] = Counter()
+        self._contexts = Contexts()
+        self._context_counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self._watch: _Watch | None = None
-        self._passed: dict[str, None] = {}
+        self._passed: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self._hold: _Hold | None = None
         self._claimed: _Hold | None = None
         self.is_skipping = False
@@ -84,18 +106,28 @@ class CrashPoints:
 
     # -- verbs
 
-    def watch_points(self, pattern: str | None, skipped: Collection[str] = ()) -> list[str]:
+    def watch_points(
+        self,
+        pattern: str | None,
+        skipped: Collection[str] = (),
+        context: str | None = None,
+        skipped_contexts: Mapping[str, Collection[str]] | None = None,
+    ) -> dict[str, list[str]]:
         """Hold the node at the next point that matches and is not skipped. The watch survives restarts.
 
-        With None, stop watching, and return the points that the node has come to meanwhile.
+        The call's context must match the pattern `context` too, and not be among the point's `skipped_contexts`.
+        With None, stop watching, and return the points that the node has come to meanwhile, with their contexts.
         """
         with self._has_hold:
-            self._watch = None if pattern is None else _Watch(re.compile(pattern), frozenset(skipped))
+            self._watch = None
+            if pattern is not None:
+                wanted_context = re.compile(context or "")
+                self._watch = _Watch(re.compile(pattern), frozenset(skipped), wanted_context, skipped_contexts or {})
             if self._hold is not self._claimed:
                 self._end_hold(RELEASED)
             if pattern is not None:
-                self._passed = {}
-            return [point for point in self._passed if not self._labeller.is_probe(point)]
+                self._passed.clear()
+            return {point: list(counts) for point, counts in self._passed.items() if not self._labeller.is_probe(point)}
 
     def claim_point(self) -> dict[str, str] | None:
         """Return the point at which the node is held, with the real path, and end the watch. None if it is not held."""
@@ -103,7 +135,7 @@ class CrashPoints:
             if (hold := self._hold) is None or (hold is self._claimed and self._watch is not None):
                 return None
             self._watch, self._claimed = None, hold
-            return {"name": hold.point, "path": format_path(hold.path) or "."}
+            return {"name": hold.point, "context": hold.context, "path": format_path(hold.path) or "."}
 
     def find_hold_state(self) -> str:
         """Return the state of the hold that was claimed last."""
@@ -120,6 +152,7 @@ class CrashPoints:
         """End any hold, because the node or one of its roles has been killed."""
         with self._has_hold:
             self._labeller.forget_operations()
+            self._contexts = Contexts()
             self._abandon_killed()
             self._end_hold(KILLED)
 
@@ -128,7 +161,14 @@ class CrashPoints:
         with self._has_hold:
             if reset:
                 self._counts.clear()
+                self._context_counts.clear()
             return {point: count for point, count in self._counts.items() if not self._labeller.is_probe(point)}
+
+    def count_contexts(self) -> dict[str, dict[str, int]]:
+        """Return how often the node has come to each point in each context."""
+        with self._has_hold:
+            is_probe = self._labeller.is_probe
+            return {point: dict(counts) for point, counts in self._context_counts.items() if not is_probe(point)}
 
     def run_timers(self) -> None:
         """End each hold at its deadline, and answer the calls of killed threads, which could not exit otherwise."""
@@ -152,38 +192,45 @@ class CrashPoints:
         if (labelled := self._labeller.label(opcode, request)) is None:
             return handler(request)
         label, path = labelled
-        if self._is_held_before(opcode, f"before {label}", path):
+        # The calls that are skipped are the harness's own, which must not become the context of the node's.
+        context = "" if self.is_skipping else self._contexts.advance(request.pid, label, path)
+        if self._is_held_before(opcode, f"before {label}", context, path):
             self._postpone(handler, request)
             return None
         body = handler(request)
         if opcode == Opcode.CREATE:
             self._labeller.note_creation(request)
-        if body is None or not self._reach(f"after {label}", path):  # a sync that a fault delays has no body yet
+        if body is None:  # a fault delays this sync
+            return None
+        if not self._reach(f"after {label}", context, path):
             return body
         # Even a killed thread gets the real answer, or the kernel's cache would not match the disk.
         reply = partial(self._connection.reply, request.unique, body)
         self._add_call(_Call(request.pid, reply, reply))
         return None
 
-    def _is_held_before(self, opcode: int, point: str, path: bytes) -> bool:
+    def _is_held_before(self, opcode: int, point: str, context: str, path: bytes) -> bool:
         if opcode in (Opcode.FSYNC, Opcode.FSYNCDIR):
-            return self._reach(point, path)
+            return self._reach(point, context, path)
         is_named = self._watch is not None and f"before {OPERATIONS[opcode]}" in self._watch.pattern.pattern
-        return is_named and opcode in _NEED_SPACE and not self.is_skipping and self._hold_if_watched(point, path)
+        if self.is_skipping or not is_named or opcode not in _NEED_SPACE:
+            return False
+        return self._hold_if_watched(point, context, path)
 
-    def _reach(self, point: str, path: bytes) -> bool:
+    def _reach(self, point: str, context: str, path: bytes) -> bool:
         """Count the point, and return whether a hold begins there."""
         if self.is_skipping or (len(self._counts) >= MAX_POINTS and point not in self._counts):
             return False
         self._counts[point] += 1
+        _count_context(self._context_counts[point], context)
         if self._watch is not None:
-            self._passed[point] = None
-        return self._hold_if_watched(point, path)
+            _count_context(self._passed[point], context)
+        return self._hold_if_watched(point, context, path)
 
-    def _hold_if_watched(self, point: str, path: bytes) -> bool:
-        if (watch := self._watch) is None or point in watch.skipped or not watch.pattern.search(point):
+    def _hold_if_watched(self, point: str, context: str, path: bytes) -> bool:
+        if self._watch is None or not self._watch.matches(point, context):
             return False
-        self._hold = _Hold(point, path, time.monotonic() + MAX_HOLD_S)
+        self._hold = _Hold(point, context, path, time.monotonic() + MAX_HOLD_S)
         self._has_hold.notify()
         return True
 
@@ -208,3 +255,8 @@ class CrashPoints:
             hold.state = state
             for call in hold.calls:
                 call.resume()
+
+
+def _count_context(counts: Counter[str], context: str) -> None:
+    if context in counts or len(counts) < MAX_CONTEXTS:
+        counts[context] += 1

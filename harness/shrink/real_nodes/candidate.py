@@ -49,8 +49,8 @@ class PlannedFault(Struct, frozen=True):
     """A fault of a round. `item` is its name and options in the syntax of `--nemesis`.
 
     `ranks` are its nodes, where 0 is the leader, or else the first node. If there are none, the fault chooses. With a
-    `pattern`, it waits for that log line or, if it `is_at_point`, for that crash point. If it `is_at_source`, it hits
-    the node that ended the wait.
+    `pattern`, it waits for that log line or, if it `is_at_point`, for that crash point in its `context`. If it
+    `is_at_source`, it hits the node that ended the wait.
     """
 
     item: str
@@ -60,6 +60,7 @@ class PlannedFault(Struct, frozen=True):
     pattern: str | None = None
     is_at_source: bool = False
     is_at_point: bool = False
+    context: str | None = None
 
     @property
     def name(self) -> str:
@@ -138,8 +139,11 @@ class Candidate(Struct, frozen=True):
         for time_s, index, is_stop in moments:
             fault = transient[index]
             if not is_stop and fault.pattern is not None:
-                wait = WaitForPoint if fault.is_at_point else WaitForLog
-                steps.append(str(wait(time_s - last_s + _LOG_TIMEOUT_S, (ANY_NODE,), fault.pattern)))
+                seconds = time_s - last_s + _LOG_TIMEOUT_S
+                if fault.is_at_point:
+                    steps.append(str(WaitForPoint(seconds, (ANY_NODE,), fault.pattern, context=fault.context)))
+                else:
+                    steps.append(str(WaitForLog(seconds, (ANY_NODE,), fault.pattern)))
             elif round(time_s - last_s, 2):
                 steps.append(str(Wait(round(time_s - last_s, 2))))
             steps.append(f"stop {fault.name}" if is_stop else f"start {self._format_fault(fault)}")

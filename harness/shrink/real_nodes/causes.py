@@ -93,7 +93,7 @@ class Recording(Struct, frozen=True):
         ranks = () if is_at_source else tuple(sorted(map(order.index, targets)))
         pattern = next((str(window.asked[key]) for key in (ON, AT) if key in window.asked), None)
         item = format_fault(window.fault, request)
-        return PlannedFault(item, begin_s, end_s, ranks, pattern, is_at_source, AT in window.asked)
+        return PlannedFault(item, begin_s, end_s, ranks, pattern, is_at_source, AT in window.asked, window.context)
 
 
 def _find_targets(window: FaultWindow, nodes: Sequence[Node]) -> tuple[dict[str, object], tuple[Node, ...]]:

@@ -75,22 +75,62 @@ def test_a_trigger_injects_its_fault_at_the_point(run, bug, fault, verdict):
     assert bool(list_hits(results)) == (verdict != "unknown")
 
 
+def reach(point):
+    return f"wait up to 30s for any to reach {point}"
+
+
+UPDATE = "wait up to 30s for an update"
+KILL = "start kill on source"
+SCENARIOS = {
+    "rename": [reach("/after syncdir.*rename snapshot/"), "start disk:lose on source"],
+    "epoch": [reach("/after rename epoch/"), KILL],
+    "twins": [reach("/after unlink log/ in context /after sync log/"), KILL],
+    "recovery": ["start kill on all", "stop kill", reach("/after truncate identity/ while starting"), KILL],
+    "write": [reach("/before write log/"), "start disk:fail:call=write on source", UPDATE],
+    "full": [reach("/before write log/"), "start disk:full on source", UPDATE],
+    "fsync": [reach("/before sync log/"), "start disk:fail-lose on source", UPDATE],
+    "retry": [reach("/before sync log/"), "start disk:fail-lose:times=1:delay=300ms on source", "wait 700ms"],
+}
+"""The other bugs have tests of their own. benchmarks/crash_points.py measures how soon `explore` finds each."""
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("bug", "profile"),
-    [
-        ("rename", "service"),
-        ("unlink", "service"),
-        ("epoch", "service"),
-        ("recovery", "recovery"),
-        ("identity", "first-start"),
-        *((bug, "errors") for bug in ("write", "full", "snapshot")),
-    ],
-)
-def test_exploration_finds_each_bug(run, bug, profile):
-    results = run(bug, f"explore:points-{profile}", 120)
+@pytest.mark.parametrize("bug", SCENARIOS)
+def test_a_scenario_exposes_each_bug(run, bug):
+    # A snapshot would save what an I/O error has lost.
+    tuning = f"{bug},entries=100000" if "/before" in SCENARIOS[bug][0] else bug
+    results = run(tuning, [UPDATE, *SCENARIOS[bug]], 120)
     assert results["verdict"] == "invalid", results["reason"]
     assert results["faults"][-1]["point"]["name"] in results["reason"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("faults", ["explore:points-service,-disk", "kill:at=unlink.copy:interval=1"])
+def test_the_second_call_at_a_point_is_crashed_and_replayed(run, splitbrain, faults):
+    found = run("copies", faults, 200 if "explore" in faults else 12)
+    assert found["verdict"] == "invalid", found["reason"]
+    assert found["faults"][-1]["point"]["path"] == "copy.2"
+    if "explore" in faults:  # a replay would repeat the whole sweep
+        again = run("copies", faults, 200)
+        assert [fault["point"]["path"] for fault in again["faults"]] == ["copy.2"]
+        found = again
+    assert splitbrain("replay", found["run"])["verdict"] == "invalid"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "wait",
+    [
+        "wait up to 3s for any to reach /after write log/ in context /removed/",
+        "wait up to 30s for any to reach /after rename identity/ in context /removed/ while starting",
+    ],
+    ids=["service", "first start"],
+)
+def test_a_point_whose_context_is_gone_is_tried_in_any_with_a_warning(run, wait):
+    results = run("none", [wait, KILL])
+    assert results["verdict"] == "valid", results["reason"]
+    assert list_hits(results)
+    assert "removed" in results["warnings"]["context"]
 
 
 @pytest.mark.slow
@@ -114,7 +154,7 @@ def test_a_file_that_the_first_start_never_synced_is_lost_and_named(run, splitbr
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("faults", ["explore:power", ["wait up to 5s for an update", "start disk:lose on all"]])
+@pytest.mark.parametrize("faults", ["explore:power", [UPDATE, "start disk:lose on all"]])
 def test_elsewhere_the_files_of_the_first_start_are_durable(run, faults):
     assert run("unsynced", faults)["verdict"] == "valid"
 
@@ -128,18 +168,16 @@ def test_elsewhere_the_files_of_the_first_start_are_durable(run, faults):
     ],
 )
 def test_an_error_hits_exactly_the_call_at_which_the_node_is_held(run, bug, point, fault, counter):
-    steps = ["wait up to 5s for an update", f"wait up to 20s for any to reach /{point}/", f"start {fault} on source"]
-    steps += [] if bug == "none" else ["wait up to 5s for any to reach /unlink snapshot|unlink log/"]
+    steps = [UPDATE, f"wait up to 20s for any to reach /{point}/", f"start {fault} on source"]
+    steps += [] if bug == "none" else [reach("/unlink snapshot|unlink log/")]
     results = run(bug, steps)
     assert results["verdict"] == ("valid" if bug == "none" else "invalid"), results["reason"]
     assert results["faults"][0]["evidence"][counter] == {"n1": 1}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bug", ["fsync", "retry"])
-def test_a_dropped_page_is_lost_although_the_next_append_would_write_it_again(splitbrain, bug):
-    options = f"--env local --nodes 1 --tuning bug={bug},entries=100000 --nemesis explore:points-errors --seed 1"
-    results = splitbrain("run", *options.split())
+def test_exploration_finds_an_ignored_error(run):
+    results = run("fsync,entries=100000", "explore:points-errors", 120)
     assert (results["verdict"], "fail-lose" in results["faults"][-1]["asked"]) == ("invalid", True)
 
 

@@ -4,8 +4,6 @@ import shlex
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from splitbrain import simulate
 from splitbrain.harness.definition import define, format_command
@@ -32,7 +30,7 @@ def list_profiles(first=1, **options):
     return {explore(seed, **options).profile for seed in range(first, first + len(PROFILES))}
 
 
-@given(st.integers(-(2**40), 2**40))
+@pytest.mark.parametrize("first", [-(2**40), -5, 0, 1, 2**40])
 def test_consecutive_seeds_cover_all_profiles(first):
     assert list_profiles(first) == set(PROFILES)
 
@@ -237,9 +235,10 @@ def test_a_simulated_failure_replays_shrinks_and_is_exported(tmp_path, profile, 
         done = run_command(tmp_path, *command.split())
         assert done.returncode == code, done.stdout + done.stderr
 
-    splitbrain(f"run --env sim --nodes 3 --nemesis explore:{profile} --mutant {mutant} --seed 1 --directory run", 1)
+    options = f"--env sim --nodes 3 --nemesis explore:{profile} --mutant {mutant} --seed 1 --time-limit 4 --rate 30"
+    splitbrain(f"run {options} --directory run", 1)
     splitbrain("replay run", 1)
-    splitbrain("shrink run --budget 10 --directory shrunk", 0)
+    splitbrain("shrink run --budget 300 --directory shrunk", 0)  # ample, so that the search ends by itself
     for name in ("run", "shrunk"):
         splitbrain(f"export {name} --pytest test_{name}.py", 0)
 

@@ -90,7 +90,11 @@ class TestMounted:
     def test_a_process_is_held_until_it_is_released(self, layer):
         layer.call("watch_points", pattern="^after rename")
         with start(layer, REPLACE) as process:
-            assert claim(layer) == {"name": RENAMED, "path": "state-17.tmp"}
+            assert claim(layer) == {
+                "name": RENAMED,
+                "context": "after sync state-#.tmp (write)",
+                "path": "state-17.tmp",
+            }
             assert (layer.call("find_hold_state"), process.poll()) == ("held", None)
             layer.call("release_point")
             assert (process.wait(TIMEOUT_S), layer.call("find_hold_state")) == (0, "released")
@@ -134,6 +138,23 @@ class TestMounted:
         with start(layer, REPLACE):
             assert claim(layer)["name"] == "after mkdir done"
             assert RENAMED in layer.call("watch_points", pattern=None)
+
+    @pytest.mark.parametrize(
+        ("watch", "path"),
+        [
+            ({}, "part.1"),
+            ({"context": "after mkdir part"}, "part.2"),
+            ({"context": "repeat 1"}, "part.3"),
+            ({"skipped_contexts": {"after mkdir part.#": ["start"]}}, "part.2"),
+        ],
+    )
+    def test_a_context_chooses_among_the_calls_at_a_point(self, layer, watch, path):
+        layer.call("watch_points", pattern="mkdir", **watch)
+        with start(layer, 'for number in "123": os.mkdir(f"part.{number}")'):
+            held = claim(layer)
+            assert (held["name"], held["path"]) == ("after mkdir part.#", path)
+            assert held["context"] in layer.call("watch_points", pattern=None)[held["name"]]
+            assert layer.call("count_contexts")[held["name"]][held["context"]] == 1
 
     def test_a_torn_append_at_a_point_ends_in_its_middle(self, layer):
         sizes = set()
