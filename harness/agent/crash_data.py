@@ -17,6 +17,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
+from .deadline import Deadline
 from .disk_layer.backing_store import find_extents
 
 DIRECTORY = ".crashes"
@@ -56,13 +57,14 @@ class CrashData:
 
     def compress(self, number: int) -> str:
         """Return the name of the compressed copy, relative to the node's directory."""
-        path, deadline_s = self._copies / f"{number:09}.tar", time.monotonic() + _MAX_COMPRESSION_S
+        path = self._copies / f"{number:09}.tar"
+        deadline = Deadline(_MAX_COMPRESSION_S)
         if not path.exists():
             raise OSError(f"the copies of later crashes reached the limit of {_MAX_TOTAL_BYTES >> 20} MiB")
         with path.open("rb") as source, gzip.open(f"{path}.gz", "wb", compresslevel=1) as target:
             while chunk := source.read(_CHUNK_BYTES):
                 target.write(chunk)
-                if time.monotonic() > deadline_s:
+                if deadline.has_passed():
                     raise OSError(f"compressing it reached the limit of {_MAX_COMPRESSION_S:g} s")
         return f"{DIRECTORY}/{path.name}.gz"
 

@@ -5,12 +5,16 @@ from __future__ import annotations
 import json
 import os
 import socket
+import struct
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from .deadline import Deadline, read_load, wait_for_data, watch_process
+
 _TIMEOUT_S = 10.0
+_CREDENTIALS = struct.Struct("iII")
 
 Verbs = Mapping[str, Callable[..., object]]
 
@@ -37,13 +41,22 @@ def listen(path: Path, mode: int = 0o600) -> socket.socket:
     return server
 
 
+def _read_line(connection: socket.socket) -> bytes:
+    """Return the peer's line, or as much as it sent before it hung up. Raises OSError, also if the peer is stuck."""
+    pid, _, _ = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+    slowdown = watch_process(pid) if pid else read_load  # a peer outside this pid namespace has the pid 0
+    wait_for_data(connection, Deadline(_TIMEOUT_S, slowdown))
+    with connection.makefile("rb") as lines:
+        return lines.readline()
+
+
 def answer(server: socket.socket, verbs: Verbs) -> None:
     """Accept one connection, and answer its request. An OSError or a ValueError becomes the reply."""
     connection, _ = server.accept()
     connection.settimeout(_TIMEOUT_S)
-    with connection, connection.makefile("rb") as lines:
+    with connection:
         try:
-            request = json.loads(lines.readline())
+            request = json.loads(_read_line(connection))
             reply = {"ok": verbs[request.pop("verb")](**request)}
         except (OSError, ValueError) as error:
             reply = {"error": str(error)}
@@ -57,8 +70,7 @@ def call(path: Path, verb: str, **arguments: object) -> Any:  # noqa: ANN401 - a
         connection.settimeout(_TIMEOUT_S)
         connection.connect(address)
         connection.sendall(json.dumps({"verb": verb, **arguments}).encode() + b"\n")
-        with connection.makefile("rb") as lines:
-            line = lines.readline()
+        line = _read_line(connection)
     reply = json.loads(line) if line else {"error": "the daemon exited before it answered"}
     if "error" in reply:
         raise OSError(f"{verb}: {reply['error']}")

@@ -62,6 +62,7 @@ class _Daemon:
             f"the daemon of the {self._name} did not start",
             lambda: self.socket.exists() or self.process.state() is None,
             _DEADLINE_S,
+            self.process.watch(),
         )
         self._require_running()
 
@@ -84,7 +85,7 @@ class _Daemon:
         """Ask the daemon to exit, and kill it if it does not."""
         with suppress(ProcessError, OSError):
             layer_rpc.call(self.socket, "stop", **arguments)
-            wait_until("it did not exit", lambda: self.process.state() is None, _DEADLINE_S)
+            wait_until("it did not exit", lambda: self.process.state() is None, _DEADLINE_S, self.process.watch())
         self.process.kill(_DEADLINE_S)
 
     def _require_running(self) -> None:

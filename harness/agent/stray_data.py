@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from . import libc
+from .deadline import Deadline
 from .processes.procfs import list_foreign_pids, list_mapped_files, list_written_files
 
 _NOT_DATA = (
@@ -267,8 +268,8 @@ class StrayData:
 
     def _follow_restart(self, files: Sequence[_WatchedFile], is_closed: threading.Event) -> None:
         """Watch the files in the node's next container, while the launcher is still starting the program."""
-        deadline = time.monotonic() + _RESTART_TIMEOUT_S
-        while time.monotonic() < deadline and not is_closed.wait(_RESTART_POLL_S):
+        deadline = Deadline(_RESTART_TIMEOUT_S)
+        while not deadline.has_passed() and not is_closed.wait(_RESTART_POLL_S):
             for pid in list_foreign_pids():
                 with suppress(OSError), _act_as_owner(pid):
                     os.stat(f"/proc/{pid}/root{self._directory}")  # or it is not yet in its container

@@ -19,6 +19,7 @@ from pathlib import Path
 from queue import SimpleQueue
 
 from .. import libc
+from ..deadline import scale_to_load
 from . import protocol
 from .backing_store import STORE_NAME
 from .connection import Connection, Handler, Request
@@ -53,7 +54,7 @@ class PageCache:
         for node_id in node_ids:
             is_used = self._use_file(node_id, lambda file: libc.call("sync_file_range", file, 0, 0, _WRITE_AND_WAIT))
             # Older kernels wait only until the pages are queued. But RELEASE is queued behind them.
-            if is_used and not self._released.acquire(timeout=_RELEASE_TIMEOUT_S):
+            if is_used and not self._released.acquire(timeout=scale_to_load(_RELEASE_TIMEOUT_S)):
                 raise TimeoutError("the kernel did not write back its pages")
 
     def evict_soon(self, node_id: int) -> None:

@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 
 from .. import layer_rpc
+from ..deadline import Deadline, run_patiently, watch_process
 from .daemon import CONTROL_SOCKET, EXECUTABLE, EXECUTABLES
 
 _MIN_KERNEL = (5, 9)
@@ -60,12 +61,12 @@ def _try_daemon(directory: Path, with_clock: bool) -> str | None:
         text=True,
     ) as daemon:
         try:
-            deadline = time.monotonic() + _TIMEOUT_S
+            deadline = Deadline(_TIMEOUT_S, watch_process(daemon.pid))
             while not (directory / CONTROL_SOCKET).exists():
                 if daemon.poll() is not None:
                     return f"the launcher's daemon failed: {_last_line(daemon.communicate()[1])}"
-                if time.monotonic() > deadline:
-                    return f"the launcher's daemon did not start within {_TIMEOUT_S:g} s"
+                if deadline.has_passed():
+                    return f"the launcher's daemon did not start within {deadline.missed_s:g} s"
                 time.sleep(_POLL_S)
             return _try_launch(directory, with_clock)
         finally:
@@ -76,14 +77,7 @@ def _try_launch(directory: Path, with_clock: bool) -> str | None:
     control = directory / CONTROL_SOCKET
     if with_clock:
         layer_rpc.call(control, "set_clock", offset_ms=_OFFSET_S * 1000, rate=1, strobe_ms=0)
-    program = subprocess.run(
-        [directory / EXECUTABLE, *_PRINT_TIME],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=_TIMEOUT_S,
-        check=False,
-    )
+    program = run_patiently([directory / EXECUTABLE, *_PRINT_TIME], _TIMEOUT_S, text=True)
     if program.returncode != 0:
         reason = _last_line(program.stderr).removeprefix(f"splitbrain: cannot run {sys.executable}: ")
         if "seccomp" in reason:

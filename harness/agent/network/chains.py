@@ -14,9 +14,11 @@ from __future__ import annotations
 import subprocess
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from ..deadline import scale_to_load, wait_for_output
 from .rules import discovery_rules, probe_match
 
 _IPV4, _IPV6 = "iptables", "ip6tables"
@@ -25,6 +27,7 @@ _CATCHING_TARGETS = {"DROP", "NFQUEUE"}
 _COPYING_TARGETS = {"TEE"}
 _MAX_WAIT_S = 1.0
 _DEADLINE_S = 10.0
+_LOCK_WAIT_S = 5.0
 
 
 class FilterError(Exception):
@@ -161,9 +164,8 @@ def _remove_chain(program: str, chain: str) -> bool:
 
 def _commit_rules(program: str, lines: Sequence[str], at_ns: int | None = None) -> None:
     """Commit the lines with iptables-restore, which is started early so that it only has to read them at `at_ns`."""
-    _run_command(
-        [f"{program}-restore", "--wait", "5", "--noflush"], "\n".join(["*filter", *lines, "COMMIT", ""]), at_ns
-    )
+    command = [f"{program}-restore", "--wait", f"{scale_to_load(_LOCK_WAIT_S):.0f}", "--noflush"]
+    _run_command(command, "\n".join(["*filter", *lines, "COMMIT", ""]), at_ns)
 
 
 def _run_command(command: list[str], script: str = "", at_ns: int | None = None) -> str:
@@ -178,7 +180,11 @@ def _run_command(command: list[str], script: str = "", at_ns: int | None = None)
             if at_ns is not None:
                 wait_s = (at_ns - time.time_ns()) / 1e9
                 time.sleep(wait_s if 0 < wait_s < _MAX_WAIT_S else 0)
-            output, errors = process.communicate(script, timeout=_DEADLINE_S)
+            assert process.stdin is not None
+            with suppress(BrokenPipeError):  # its exit status says why it has not read the script
+                process.stdin.write(script)  # far less than a pipe holds, so this does not block
+            # It shows no progress while another agent, which may be starved, holds the lock of the tables.
+            output, errors = wait_for_output(process, scale_to_load(_DEADLINE_S))
         except subprocess.TimeoutExpired as error:
             process.kill()
             raise FilterError(f"{command[0]} did not finish within {_DEADLINE_S:.0f} s") from error

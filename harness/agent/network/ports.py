@@ -13,6 +13,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import takewhile
 from pathlib import Path
 
+from ..deadline import Deadline
 from ..measurements import Listener
 from ..processes.procfs import ProcessState, all_pids, read_process_state
 from .netlink import DUMP, encode_message, receive_dump
@@ -99,10 +100,10 @@ def _find_socket_owners(sockets: frozenset[int], candidates: Iterable[ProcessSta
     """
     names = {f"socket:[{inode}]" for inode in sockets}
     all_processes = (state for pid in all_pids() if (state := read_process_state(pid)) is not None)
-    deadline = time.monotonic() + _SEARCH_TIMEOUT_S
+    deadline = Deadline(_SEARCH_TIMEOUT_S)
     for processes in (candidates, all_processes) if names else ():
         owners, hidden, matched = [], [], set[str]()
-        for state in takewhile(lambda _: time.monotonic() < deadline, processes):
+        for state in takewhile(lambda _: not deadline.has_passed(), processes):
             try:
                 owned = names.intersection(_read_descriptor_targets(state.pid))
             except PermissionError:  # it belongs to another user

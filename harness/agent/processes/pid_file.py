@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from ..deadline import Deadline, Slowdown, read_load, watch_process
 from .procfs import ProcessState, descendants, read_process_state
 
 _REAP_TIMEOUT_S = 5.0
@@ -105,7 +106,7 @@ class Process:
         """
         pid = self.signal(signal.SIGTERM)
         self.signal(signal.SIGCONT)
-        wait_until(f"{self.pid_file.stem} did not exit", lambda: self.state() is None, deadline_s)
+        wait_until(f"{self.pid_file.stem} did not exit", lambda: self.state() is None, deadline_s, self.watch())
         self.kill(deadline_s)
         return pid
 
@@ -138,6 +139,11 @@ class Process:
         wait_until(f"{self.pid_file.stem} did not {action}", is_done, deadline_s)
         return first_pid
 
+    def watch(self) -> Slowdown:
+        """Return the slowdown for a `Deadline` that waits for this process."""
+        state = self.state()
+        return read_load if state is None else watch_process(state.pid)
+
     def signal(self, number: signal.Signals) -> int | None:
         """Send the signal to the whole tree. Return the first pid, or None if no process was running."""
         return _send_signal(number, self.tree())
@@ -153,10 +159,10 @@ def _send_signal(number: signal.Signals, processes: Iterable[ProcessState]) -> i
     return reached[0] if reached else None
 
 
-def wait_until(problem: str, condition: Callable[[], bool], deadline_s: float) -> None:
-    """Return once the condition holds. Raises `ProcessError` after the deadline."""
-    end = time.monotonic() + deadline_s
+def wait_until(problem: str, condition: Callable[[], bool], deadline_s: float, slowdown: Slowdown = read_load) -> None:
+    """Return once the condition holds. Raises `ProcessError` once the `Deadline` has passed."""
+    deadline = Deadline(deadline_s, slowdown)
     while not condition():
-        if time.monotonic() > end:
-            raise ProcessError(f"{problem} within {deadline_s:.0f} s")
+        if deadline.has_passed():
+            raise ProcessError(f"{problem} within {deadline.missed_s:.0f} s")
         time.sleep(_POLL_S)

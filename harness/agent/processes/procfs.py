@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +14,7 @@ from ..measurements import CpuQuota
 
 ROOT = Path("/sys/fs/cgroup")
 _PERIOD_MS = 100
+_BUSY_DISK_PERCENT = 20
 
 
 class ProcessState(NamedTuple):
@@ -60,6 +62,38 @@ def are_stopped(states: Iterable[ProcessState]) -> bool:
     One that waits for the disk stops only afterwards, and one that has exited stays until its stopped parent reaps it.
     """
     return {state.code for state in states} - {*"DZX"} == {"T"}
+
+
+def is_tree_working(root: int) -> bool:
+    """Return whether any thread of the process or of its descendants works, apart from the one that asks."""
+    threads: set[int] = set()
+    with suppress(OSError):  # there is no /proc
+        for pid in (root, *(state.pid for state in descendants(root))):
+            with suppress(OSError):  # it has ended
+                threads.update(map(int, os.listdir(f"/proc/{pid}/task")))
+    return any(map(is_thread_working, threads - {threading.get_native_id()}))
+
+
+def is_thread_working(thread: int) -> bool:
+    """Return whether the thread runs, or waits only for its turn at a processor or a disk."""
+    code = _read_stat(Path(f"/proc/{thread}/task/{thread}/stat"))[:1]
+    # D alone proves nothing: it is also the state of a frozen thread, and of one whose FUSE daemon is stopped.
+    return code == ["R"] or (code == ["D"] and _is_disk_busy())
+
+
+def _is_disk_busy() -> bool:
+    """Return whether threads have waited for I/O during much of the last ten seconds; False if that is unknown."""
+    try:
+        percent = _read_text(Path("/proc/pressure/io")).split()[1].removeprefix("avg10=")
+    except OSError:
+        return False
+    return float(percent) >= _BUSY_DISK_PERCENT
+
+
+def read_cpu_s(pid: int) -> float:
+    """Return the processor time that the threads of a process have used; 0 if it is gone."""
+    ticks = _read_stat(Path(f"/proc/{pid}/stat"))[11:13]
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 
 
 def all_pids() -> list[int]:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from ..deadline import run_patiently, scale_to_load
 from ..measurements import ProcessExit
 from ..panics import add_output
 from .pid_file import ProcessError, wait_until
@@ -117,12 +118,12 @@ class SystemdService(NodeProcess):
         """Run `systemctl <verb>` on the unit and return its output. Raises `ProcessError` on failure or timeout."""
         command = ["systemctl", verb, *options, self._unit]
         try:
-            result = subprocess.run(command, capture_output=True, text=True, timeout=_DEADLINE_S, check=False)
+            result = run_patiently(command, scale_to_load(_DEADLINE_S), text=True)  # systemd does the work
         except subprocess.TimeoutExpired as error:
-            raise ProcessError(f"{' '.join(command)} did not finish within {_DEADLINE_S:.0f} s") from error
+            raise ProcessError(f"{' '.join(command)} did not finish within {error.timeout:.0f} s") from error
         if result.returncode:
             raise ProcessError(f"{' '.join(command)}: {' '.join(result.stderr.split())}")
-        return result.stdout.strip()
+        return str(result.stdout).strip()
 
 
 def _read_journal(unit: str, since_s: float) -> list[dict[str, Any]]:
@@ -130,9 +131,7 @@ def _read_journal(unit: str, since_s: float) -> list[dict[str, Any]]:
     options = [f"--unit={unit}", f"--since=@{since_s:.6f}", f"--lines={_MAX_JOURNAL_ENTRIES}", "--output=json", "--all"]
     try:
         for arguments in (["--sync"], options):  # the first waits until the journal has the last lines
-            result = subprocess.run(
-                ["journalctl", *arguments], capture_output=True, timeout=_JOURNAL_TIMEOUT_S, check=False
-            )
+            result = run_patiently(["journalctl", *arguments], _JOURNAL_TIMEOUT_S)
         return [json.loads(line) for line in result.stdout.splitlines()]
     except (OSError, subprocess.TimeoutExpired, ValueError):
         return []
