@@ -10,6 +10,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.startup import ServiceState
 from splitbrain.harness.environments.docker import containers, resources
@@ -101,7 +102,7 @@ def copy_paths(client: DockerClient, agent: str, copy: Copy) -> None:
         mounts=mounts,
         volumes_from=[agent],
     )
-    status, _, errors = containers.run_to_completion(client, name, COPY_TIMEOUT_S)
+    status, _, errors = containers.run_to_completion(client, name, scale_to_load(COPY_TIMEOUT_S))
     # The store may be among the paths, and another run may delete its files meanwhile.
     if status is None or any("No such file" not in line for line in errors.splitlines()):
         raise OSError(errors or f"not finished within {COPY_TIMEOUT_S:g} s; mount large directories read-only")

@@ -13,6 +13,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.agent.deadline import Deadline, run_patiently, scale_to_load
+from splitbrain.harness.environments.real.tasks import wait_for_result
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.tether import kill_group, tether
@@ -89,16 +91,17 @@ async def call(
         *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **keywords
     )
     finished = asyncio.create_task(process.communicate(json.dumps(model).replace("$", "$$").encode()))
+    deadline = Deadline(timeout_s)  # its process shows no progress, because the engine does the work
     try:
-        is_late = not (await asyncio.wait([finished], timeout=timeout_s))[0]
+        await wait_for_result(finished, deadline)
+    except TimeoutError:
+        raise EnvironmentFailure(f"compose {arguments[0]} did not finish within {deadline.missed_s:g} s") from None
     except asyncio.CancelledError:
-        await asyncio.wait([finished], timeout=grace_s)
+        await asyncio.wait([finished], timeout=scale_to_load(grace_s))
         raise
     finally:
         kill_group(process.pid)
         await asyncio.wait([finished], timeout=_QUERY_TIMEOUT_S)
-    if is_late:
-        raise EnvironmentFailure(f"compose {arguments[0]} did not finish within {timeout_s:g} s")
     if process.returncode != 0:
         raise ComposeFailure(f"compose {arguments[0]}", finished.result()[0].decode(errors="replace"))
 
@@ -106,9 +109,7 @@ async def call(
 def _query(command: Sequence[str]) -> tuple[int | None, str, str]:
     """Return the exit status, or None if there is none, and the output and the errors."""
     try:
-        done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", timeout=_QUERY_TIMEOUT_S
-        )
+        done = run_patiently(command, _QUERY_TIMEOUT_S, encoding="utf-8")
     except (OSError, subprocess.TimeoutExpired) as error:
         return None, "", str(error)
     return done.returncode, done.stdout, done.stderr

@@ -14,6 +14,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.resources import LABEL
 from splitbrain.harness.environments.real.tasks import report_progress, run_program
@@ -101,6 +102,8 @@ async def _pull(engine: DockerEngine, say: Callable[[str], None], name: str) -> 
     from docker.errors import NotFound
 
     def check_registry(client: DockerClient) -> None:
+        # The engine answers pings while it waits for a registry that it cannot reach.
+        client.api.timeout = round(scale_to_load(_REGISTRY_DEADLINE_S))
         with suppress(NotFound):  # Podman does not support this request
             client.images.get_registry_data(name)
 

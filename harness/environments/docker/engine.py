@@ -1,6 +1,7 @@
 """Calls to the Docker Engine, with deadlines and with the SDK's exceptions translated.
 
-Each call runs in its own thread, and therefore has its own client.
+Each call runs in its own thread, and therefore has its own client. The engine reports no progress, so a slow call
+counts as progressing for as long as the engine answers pings.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
-from splitbrain.harness.environments.real.tasks import run_in_thread
+from splitbrain.harness.agent.deadline import Deadline, ignore_load, scale_to_load
+from splitbrain.harness.environments.real.tasks import renew_by_pings, run_in_thread
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 
 if TYPE_CHECKING:
@@ -35,7 +37,7 @@ class DockerEngine:
     @property
     def unconfirmed_calls(self) -> str:
         """The creation requests that the engine has not confirmed, and may still carry out; empty if there are none."""
-        return ", ".join(sorted(self._pending_creations.values()))
+        return ", ".join(sorted(set(self._pending_creations.values())))
 
     async def call(
         self,
@@ -55,9 +57,15 @@ class DockerEngine:
             with closing(client):
                 return work(client)
 
-        return await self.open(
-            description, self._track_creation(description, call_and_close) if creates else call_and_close, deadline_s
-        )
+        if not creates:
+            return await self.open(description, call_and_close, deadline_s)
+        try:
+            return await self.open(description, self._track_creation(description, call_and_close), deadline_s)
+        except EnvironmentFailure as failure:
+            if isinstance(failure.__cause__, TimeoutError):
+                # Its thread goes on, and may succeed just after the teardown has listed what to remove.
+                self._pending_creations[object()] = description
+            raise
 
     def _track_creation(self, description: str, work: Callable[[DockerClient], T]) -> Callable[[DockerClient], T]:
         """Wrap `work` so that it is listed in `unconfirmed_calls` while it runs, and permanently if it times out."""
@@ -82,12 +90,23 @@ class DockerEngine:
         """Return the result of `make`, which takes ownership of its client and must close it. Raises as `call` does."""
         from docker.errors import DockerException
 
+        deadline = Deadline(deadline_s, ignore_load)
         try:
-            return await run_in_thread("docker", lambda: make(self._new_client(deadline_s)), deadline_s)
+            with renew_by_pings(deadline, lambda: self._ping(deadline_s)):
+                return await run_in_thread("docker", lambda: make(self._new_client(deadline.bound_s)), deadline)
         except TimeoutError as error:
-            raise EnvironmentFailure(f"docker: {description}: no answer within {deadline_s:.0f} s") from error
+            raise EnvironmentFailure(f"docker: {description}: no answer within {deadline.missed_s:.0f} s") from error
         except (DockerException, OSError) as error:
             raise EnvironmentFailure(f"docker: {description}: {first_line(error)}") from error
+
+    def _ping(self, timeout_s: float) -> bool:
+        from docker.errors import DockerException
+
+        try:
+            with closing(self._new_client(timeout_s)) as client:
+                return bool(client.ping())
+        except (DockerException, OSError):
+            return False
 
     def _new_client(self, timeout_s: float) -> DockerClient:
         client = _connect(max(1, int(timeout_s)), self._version)
@@ -145,7 +164,7 @@ def why_unavailable() -> str | None:
     except ImportError as error:
         return missing_package(error) or str(error)
     try:
-        with closing(_connect(_PROBE_TIMEOUT_S)) as client:
+        with closing(_connect(round(scale_to_load(_PROBE_TIMEOUT_S)))) as client:
             client.ping()
     except (DockerException, OSError) as error:
         host = _find_host() or "the default socket"
@@ -162,7 +181,7 @@ def engine_identity() -> str | None:
     from docker.errors import DockerException
 
     try:
-        with closing(_connect(_PROBE_TIMEOUT_S)) as client:
+        with closing(_connect(round(scale_to_load(_PROBE_TIMEOUT_S)))) as client:
             first, second = (client.info() for _ in range(2))
     except (DockerException, OSError):
         return None

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from splitbrain.harness.agent.deadline import Deadline
 from splitbrain.harness.agent.processes.exec_supervisor import NOT_STARTED, BoundedOutput, CommandResult
 from splitbrain.harness.environments.docker.resources import RUN_LABEL, remove_container
 
@@ -147,9 +148,9 @@ class ContainerCommand(ExecChannel):
                 raise
 
     def _wait_for_exit_code(self) -> int:
-        deadline_s = time.monotonic() + _EXIT_CODE_TIMEOUT_S
+        deadline = Deadline(_EXIT_CODE_TIMEOUT_S)
         while (state := self._client.api.exec_inspect(self._execution))["Running"] or state["ExitCode"] is None:
-            if time.monotonic() > deadline_s:
+            if deadline.has_passed():
                 raise ConnectionResetError("the connection to the command was lost")
             time.sleep(_POLL_S)
         return int(state["ExitCode"])

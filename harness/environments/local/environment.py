@@ -17,6 +17,7 @@ from typing import ClassVar, TypeVar
 
 import msgspec
 
+from splitbrain.harness.agent.deadline import Deadline
 from splitbrain.harness.agent.layers import remove_leftovers
 from splitbrain.harness.agent.mounts import unmount
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
@@ -118,7 +119,9 @@ class LocalEnvironment(AgentEnvironment):
     async def _create_networks(self) -> NodeNetworks:
         """Create a network namespace for each node, joined by a bridge. Raises `UsageError` if the kernel refuses."""
         try:
-            return await run_in_thread("networks", lambda: NodeNetworks(len(self.nodes)), _NAMESPACE_TIMEOUT_S)
+            return await run_in_thread(
+                "networks", lambda: NodeNetworks(len(self.nodes)), Deadline(_NAMESPACE_TIMEOUT_S)
+            )
         except OSError as error:
             reason = f"the kernel provides no bridge with {len(self.nodes)} network namespaces ({error.strerror})"
             raise UsageError(f"{reason}: load its modules bridge and veth, or choose another environment") from error
@@ -265,7 +268,7 @@ class LocalEnvironment(AgentEnvironment):
 async def _change_mounts(node: Node, work: Callable[[], T]) -> T:
     """Return the result of `work`, which moves its thread into the node's mount namespace."""
     try:
-        return await run_in_thread("mounts", work, _NAMESPACE_TIMEOUT_S)
+        return await run_in_thread("mounts", work, Deadline(_NAMESPACE_TIMEOUT_S))
     except OSError as error:
         raise EnvironmentFailure(f"{node}: cannot prepare a private /tmp: {error.strerror or 'timeout'}") from error
 

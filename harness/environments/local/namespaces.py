@@ -28,6 +28,8 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
+from splitbrain.harness.agent.deadline import run_patiently
+
 _NAMESPACE_VARIABLE = "SPLITBRAIN_NAMESPACE"
 _OTHER_NAMESPACES = ("--net", "--pid", "--fork", "--mount-proc")
 _UNSHARE = ("unshare", "--user", "--map-root-user", *_OTHER_NAMESPACES)
@@ -70,7 +72,7 @@ def why_unavailable() -> str | None:
             return f"{program} is not installed: install the package {package}"
     probe = ["iptables", "-w", "-S"] if is_inside() else [*_UNSHARE, "iptables", "-w", "-S"]
     try:
-        subprocess.run(probe, env=environment, check=True, capture_output=True, text=True, timeout=_PROBE_TIMEOUT_S)
+        run_patiently(probe, _PROBE_TIMEOUT_S, check=True, env=environment, text=True)
     except subprocess.CalledProcessError as error:
         reason = (str(error.stderr).strip().splitlines() or [f"exit code {error.returncode}"])[-1]
         return f"no private network namespace ({reason}): allow unprivileged user namespaces, or run as root"

@@ -18,6 +18,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.agent.deadline import run_patiently
+
 _CLONE_NEWUSER = 0x10000000
 _TIMEOUT_S = 5.0
 _CHOWN_TIMEOUT_S = 120.0
@@ -84,7 +86,7 @@ def _create_with_many_ids() -> int | None:
                 Path(f"/proc/{holder.pid}/{kind}_map").write_text(identity, encoding="ascii")
             else:
                 command = [f"new{kind}map", *map(str, (holder.pid, 0, own_id, 1, 1, *subordinate[kind]))]
-                subprocess.run(command, check=True, capture_output=True, timeout=_TIMEOUT_S)
+                run_patiently(command, _TIMEOUT_S, check=True)
         return os.open(f"/proc/{holder.pid}/ns/user", os.O_RDONLY)
 
 
@@ -120,5 +122,4 @@ def restore_ownership(directories: Sequence[str]) -> None:
     with suppress(OSError, subprocess.SubprocessError), open_user_namespace() as namespace:
         if namespace.ids is not None:
             command = [*namespace.command_prefix, "chown", "-RPh", "0:0", "--", *directories]
-            descriptors = namespace.descriptors
-            subprocess.run(command, pass_fds=descriptors, check=False, capture_output=True, timeout=_CHOWN_TIMEOUT_S)
+            run_patiently(command, _CHOWN_TIMEOUT_S, pass_fds=namespace.descriptors)

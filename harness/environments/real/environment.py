@@ -22,6 +22,7 @@ from pathlib import Path, PurePosixPath
 import msgspec
 from msgspec.structs import asdict, replace
 
+from splitbrain.harness.agent.deadline import choose_bound_s, scale_to_load
 from splitbrain.harness.agent.libfaketime import FILE as FAKETIME_FILE
 from splitbrain.harness.agent.measurements import KINDS, NO_ROLE, Listener, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ipv6
@@ -452,7 +453,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                 "as `command` or `files`: use `setup_commands` or `form`"
             )
         execute = partial(self._execute, node, command, stdin, timeout_s)
-        result = self._call_from_thread(execute, timeout_s + _COMMAND_MARGIN_S)
+        result = self._call_from_thread(execute, timeout_s + choose_bound_s(_COMMAND_MARGIN_S))
         if result.status is None:
             raise subprocess.TimeoutExpired(command, timeout_s, result.stdout, result.stderr)
         return subprocess.CompletedProcess(command, result.status, result.stdout, result.stderr)
@@ -472,7 +473,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         (shortest_s, longest_s), began_ns = _COMMAND_POLL_S, self.now_ns()
         while (reply := await self._call_agent(node, "command_result", name=name)) is None:
             waited_s = (self.now_ns() - began_ns) / 1e9
-            if waited_s > timeout_s + _COMMAND_MARGIN_S / 2:
+            if waited_s > timeout_s + scale_to_load(_COMMAND_MARGIN_S / 2):
                 raise EnvironmentFailure(f"{node}: {command[0]} could not be killed after its timeout")
             await self.sleep(min(longest_s, shortest_s + waited_s / 10))
         await self._call_agent(node, "discard_command", name=name)

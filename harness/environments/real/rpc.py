@@ -15,12 +15,16 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
+from splitbrain.harness.agent.deadline import Deadline, ignore_load, read_load, scale_to_load
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.environments.real.tasks import wait_for_result
 from splitbrain.harness.errors import EnvironmentFailure
 
 V = TypeVar("V")
 
 _DEADLINE_S = 15.0
+"""How long an agent may be silent. One that works on a request is not; see `agent.heartbeat`."""
+
 _INITIAL_BACKOFF_S = 0.5
 _RETRY_PERIOD_S = 20.0
 """After this time no new attempt to reach an agent begins, though the last one may take longer."""
@@ -80,10 +84,10 @@ class AgentLink:
                 reply = await session.call(verb, arguments, deadline_s)
             except TimeoutError as error:
                 self._discard(session)  # this agent may be hung, so the next request starts a new one
-                raise EnvironmentFailure(f"{self._node}: {verb}: no answer within {deadline_s:.0f} s") from error
+                raise EnvironmentFailure(f"{self._node}: {verb}: {error}") from error
             except (OSError, EnvironmentFailure) as error:
                 self._discard(session)
-                if attempt == attempts - 1 or time.monotonic() - began_s >= _RETRY_PERIOD_S:
+                if attempt == attempts - 1 or time.monotonic() - began_s >= scale_to_load(_RETRY_PERIOD_S):
                     raise self._record_loss(error) from error
                 await asyncio.sleep(_INITIAL_BACKOFF_S * 2**attempt)
                 continue
@@ -125,6 +129,8 @@ class _Session:
         self._channel = channel
         self._loop = loop
         self._pending: dict[int, asyncio.Future[_Reply]] = {}
+        self._deadlines: set[Deadline] = set()
+        self._has_spoken = False
         self._next_id = 0
         self._outgoing: SimpleQueue[bytes | None] = SimpleQueue()
         for target in (self._read_replies, self._write_requests):
@@ -139,12 +145,17 @@ class _Session:
         future: asyncio.Future[_Reply] = self._loop.create_future()
         self._pending[request_id] = future
         self._outgoing.put(msgspec.json.encode({**arguments, "id": request_id, "verb": verb}) + b"\n")
+        # An agent has no heartbeat until it has started.
+        deadline = Deadline(deadline_s, ignore_load if self._has_spoken else read_load)
+        self._deadlines.add(deadline)
         try:
-            async with asyncio.timeout(deadline_s):
-                reply = await future
+            return await wait_for_result(future, deadline)
+        except TimeoutError as error:
+            raise TimeoutError(f"no answer within {deadline.missed_s:.0f} s") from error
         finally:
+            future.cancel()
+            self._deadlines.remove(deadline)
             self._pending.pop(request_id, None)
-        return reply
 
     def close(self) -> None:
         self._outgoing.put(None)
@@ -163,6 +174,7 @@ class _Session:
         buffer, decode = bytearray(), msgspec.json.Decoder(_Reply).decode
         try:
             while data := self._channel.receive():
+                self._note_sign_of_life()
                 buffer += data
                 if b"\n" in data:  # a long reply arrives in many parts, and must not be searched again for each
                     *lines, buffer = buffer.split(b"\n")
@@ -173,6 +185,12 @@ class _Session:
             return
         reason = buffer.decode(errors="replace").strip() or "the agent has exited"
         self._call_in_loop(self._fail, ConnectionResetError(reason))
+
+    def _note_sign_of_life(self) -> None:
+        """Renew the deadlines of all requests: the agent takes them in turn, so each has come closer to its reply."""
+        self._has_spoken = True
+        for deadline in self._deadlines.copy():  # the event loop's thread changes the set
+            deadline.renew()
 
     def _call_in_loop(self, callback: Callable[[V], None], value: V) -> None:
         """Schedule `callback(value)` on the event loop from another thread. A closed loop marks the session lost."""

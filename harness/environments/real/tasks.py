@@ -10,16 +10,18 @@ import asyncio
 import os
 import signal
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import TypeVar
 
+from splitbrain.harness.agent.deadline import Deadline, scale_to_load, watch_process
 from splitbrain.harness.errors import EnvironmentFailure
 
 T = TypeVar("T")
 _CANCEL_WAIT_S = 10.0
 _PROGRESS_PERIOD_S = 15
+_PINGS_PER_DEADLINE = 5
 
 
 async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
@@ -33,8 +35,36 @@ async def gather_all(calls: Iterable[Awaitable[T]]) -> list[T]:
     return succeeded
 
 
-async def run_in_thread(name: str, work: Callable[[], T], deadline_s: float) -> T:
-    """Return what `work` returns, or raise what it raises; TimeoutError after `deadline_s`.
+async def wait_for_result(future: asyncio.Future[T], deadline: Deadline) -> T:
+    """Return the future's result, or raise its exception; TimeoutError at the deadline. It is never cancelled."""
+    while not future.done():
+        if deadline.has_passed():
+            raise TimeoutError
+        await asyncio.wait([future], timeout=deadline.poll_s)
+    return future.result()
+
+
+@contextmanager
+def renew_by_pings(deadline: Deadline, ping: Callable[[], bool]) -> Iterator[None]:
+    """While the block runs, renew the deadline whenever `ping`, which may block, says that the peer has answered."""
+    has_ended = threading.Event()
+
+    def keep_pinging() -> None:
+        while not has_ended.wait(deadline.seconds / _PINGS_PER_DEADLINE):
+            if ping():
+                deadline.renew()
+
+    _start_thread("ping", keep_pinging)
+    try:
+        yield
+    finally:
+        has_ended.set()
+
+
+async def run_in_thread(name: str, work: Callable[[], T], deadline: Deadline | float) -> T:
+    """Return what `work` returns, or raise what it raises; TimeoutError at the deadline.
+
+    A number is plain seconds, for a timeout of the system under test.
 
     `work` keeps running after a timeout. A cancelled caller still waits for it, for up to `_CANCEL_WAIT_S`: a container
     created after the teardown would stay for ever.
@@ -43,10 +73,12 @@ async def run_in_thread(name: str, work: Callable[[], T], deadline_s: float) -> 
     # asyncio complains about an exception that is never retrieved, as happens after a timeout.
     future.add_done_callback(lambda done: done.cancelled() or done.exception())
     try:
-        async with asyncio.timeout(deadline_s):
+        if isinstance(deadline, Deadline):
+            return await wait_for_result(future, deadline)
+        async with asyncio.timeout(deadline):
             return await asyncio.shield(future)
     except asyncio.CancelledError:
-        await asyncio.wait([future], timeout=_CANCEL_WAIT_S)
+        await asyncio.wait([future], timeout=scale_to_load(_CANCEL_WAIT_S))
         raise
 
 
@@ -81,12 +113,14 @@ async def run_program(*command: str, deadline_s: float, stdin: str = "") -> str:
         )
     except OSError as error:
         raise EnvironmentFailure(f"cannot run {command[0]}: {error.strerror}") from error
+    deadline = Deadline(deadline_s, watch_process(process.pid))
+    finished = asyncio.create_task(process.communicate(stdin.encode()))
     try:
-        async with asyncio.timeout(deadline_s):
-            output, _ = await process.communicate(stdin.encode())
+        output, _ = await wait_for_result(finished, deadline)
     except TimeoutError as error:
-        raise EnvironmentFailure(f"{command[0]} did not finish within {deadline_s:.0f} s") from error
+        raise EnvironmentFailure(f"{command[0]} did not finish within {deadline.missed_s:.0f} s") from error
     finally:
+        finished.cancel()
         await _kill_process_group(process)
     text = output.decode(errors="replace").strip()
     if process.returncode != 0:

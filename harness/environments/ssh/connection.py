@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from splitbrain.harness.environments.real.tasks import run_in_thread
+from splitbrain.harness.agent.deadline import Deadline, choose_bound_s, ignore_load, scale_to_load
+from splitbrain.harness.environments.real.tasks import renew_by_pings, run_in_thread
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.environments.ssh.login import SshAccess, new_client, resolve_endpoint
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -41,6 +42,8 @@ _DIAL_TIMEOUT_S = 5.0
 _LOGIN_TIMEOUT_S = 10.0
 _CONNECT_DEADLINE_S = 30.0  # three stages: the connection, the handshake, the keys
 _DEADLINE_S = 15.0
+"""How long a machine may leave pings unanswered during a command."""
+_BOUND_S = choose_bound_s(_DEADLINE_S)
 _FILES_DEADLINE_S = 120.0
 _TRANSPORT_EXIT_S = 1.0
 """How long paramiko's thread may take to exit after it has reported a lost connection."""
@@ -156,12 +159,12 @@ class SshConnection:
 
         Gives up early after `_RETRY_PERIOD_S`. On giving up, sets `_is_unreachable` and raises `EnvironmentFailure`.
         """
-        end_s = time.monotonic() + _RETRY_PERIOD_S
+        end_s = time.monotonic() + scale_to_load(_RETRY_PERIOD_S)
         attempts = 0
         for delay_s in (*delays_s, None):
             attempts += 1
             try:
-                await self._run_in_thread("connect", self._connect, _CONNECT_DEADLINE_S)
+                await self._run_in_thread("connect", self._connect, Deadline(_CONNECT_DEADLINE_S))
             except _Unreachable as error:
                 problem = error
             else:
@@ -219,6 +222,7 @@ class SshConnection:
     def _authenticate(self, sock: socket.socket) -> None:
         """Perform the SSH handshake and login, and enable keepalives. paramiko's exceptions propagate."""
         endpoint = self.endpoint
+        timeout_s = scale_to_load(_LOGIN_TIMEOUT_S)
         self._client.connect(
             endpoint.host,
             endpoint.port,
@@ -226,9 +230,9 @@ class SshConnection:
             sock=sock,
             key_filename=list(endpoint.identities),  # type: ignore[arg-type]  # its documentation allows a list
             look_for_keys=self._look_for_keys,
-            timeout=_LOGIN_TIMEOUT_S,
-            banner_timeout=_LOGIN_TIMEOUT_S,
-            auth_timeout=_LOGIN_TIMEOUT_S,
+            timeout=timeout_s,
+            banner_timeout=timeout_s,
+            auth_timeout=timeout_s,
         )
         transport = self._client.get_transport()
         assert transport is not None
@@ -248,7 +252,7 @@ class SshConnection:
     async def close(self) -> None:
         """Close the connection and all its channels. Safe to call twice."""
         with suppress(EnvironmentFailure):  # it does not matter any more if that hangs
-            await self._run_in_thread("close", self._client.close, _DEADLINE_S)
+            await self._run_in_thread("close", self._client.close, Deadline(_DEADLINE_S))
 
     # -- commands
 
@@ -256,7 +260,7 @@ class SshConnection:
         """Make sure that commands can run as root. Raises `UsageError` if that would need a password."""
         if await self.run("id", "-u") == "0":
             return
-        result = await self._execute(("sudo", "-n", "true"), _DEADLINE_S)
+        result = await self._execute(("sudo", "-n", "true"), Deadline(_DEADLINE_S, ignore_load))
         if result.status != 0:
             raise UsageError(
                 f"{self.host.node}: {self.endpoint.user} is not root on {self.endpoint.host}, "
@@ -269,13 +273,11 @@ class SshConnection:
         addresses = (await self.run("sh", "-c", 'echo "$SSH_CONNECTION"')).split()
         return int(addresses[3]) if len(addresses) == 4 else self.endpoint.port
 
-    async def run(
-        self, *command: str, deadline_s: float = _DEADLINE_S, stdin: bytes = b"", as_root: bool = False
-    ) -> str:
+    async def run(self, *command: str, deadline_s: float = _BOUND_S, stdin: bytes = b"", as_root: bool = False) -> str:
         """Return what the command printed to stdout. stderr is ignored, because sudo warns there even if it works.
 
-        Raises `EnvironmentFailure`, with the last line printed, if the command fails or misses the deadline; then its
-        process group is killed. `as_root` needs `gain_root` first.
+        Raises `EnvironmentFailure`, with the last line printed, if the command fails or the machine falls silent.
+        After `deadline_s` it fails in any case, and its process group is killed. `as_root` needs `gain_root` first.
         """
         full_command = (
             *(self._sudo_prefix if as_root else ()),
@@ -285,27 +287,40 @@ class SshConnection:
             _remote_timeout(deadline_s),
             *command,
         )
-        result = await self._execute(full_command, deadline_s, stdin)
+        result = await self._execute(full_command, Deadline(_DEADLINE_S, ignore_load, bound_s=deadline_s), stdin)
         if result.status != 0:
             raise self._make_failure(f"{command[0]} failed ({_describe_status(result.status)}): {result.last_line()}")
         return result.output.decode(errors="replace").strip()
 
-    async def _execute(self, command: Sequence[str], deadline_s: float, stdin: bytes = b"") -> _CommandResult:
+    async def _execute(self, command: Sequence[str], deadline: Deadline, stdin: bytes = b"") -> _CommandResult:
         """Run a command on the machine, and return its exit status and output, even if the status is not 0."""
 
         def execute() -> _CommandResult:
             with closing(self._start_command(command)) as channel:
-                channel.settimeout(deadline_s + _GRACE_S)
+                channel.settimeout(deadline.bound_s + _GRACE_S)
                 return _communicate(channel, stdin)
 
-        return await self._run_in_thread(shlex.join(command), execute, deadline_s)
+        with renew_by_pings(deadline, self._ping):
+            return await self._run_in_thread(shlex.join(command), execute, deadline)
 
     async def open_channel(self, *command: str, as_root: bool = False) -> SshChannel:
         """Start the command and return a channel to it. Closing the channel ends its stdin, but sends no signal."""
         full_command = (*(self._sudo_prefix if as_root else ()), *command)
-        return await self._run_in_thread(
-            shlex.join(full_command), lambda: SshChannel(self._start_command(full_command)), _DEADLINE_S
-        )
+        deadline = Deadline(_DEADLINE_S, ignore_load)
+        with renew_by_pings(deadline, self._ping):
+            return await self._run_in_thread(
+                shlex.join(full_command), lambda: SshChannel(self._start_command(full_command)), deadline
+            )
+
+    def _ping(self) -> bool:
+        """Return True once the server has answered, or False if the connection is lost."""
+        from paramiko import SSHException
+
+        try:
+            self._transport().global_request("keepalive@openssh.com")  # a refusal is an answer too
+        except (SSHException, OSError, EOFError):
+            return False
+        return self.is_connected
 
     def _start_command(self, command: Sequence[str]) -> paramiko.Channel:
         """Start a command on the machine, and return its channel, positioned after any login greeting."""
@@ -313,7 +328,7 @@ class SshConnection:
 
         transport = self._transport()
         try:
-            channel = transport.open_session(timeout=_DEADLINE_S)
+            channel = transport.open_session(timeout=_BOUND_S)
             channel.exec_command(shlex.join([*_MARKER_WRAPPER, *command]))
         except (SSHException, OSError, EOFError) as error:
             # paramiko reports a lost connection in many ways
@@ -343,21 +358,21 @@ class SshConnection:
             for path, content in files.items():
                 archive.writestr(path, content)
         result = await self._execute(
-            (python, "-I", "-c", _UNPACK_SCRIPT, directory), _FILES_DEADLINE_S, packed.getvalue()
+            (python, "-I", "-c", _UNPACK_SCRIPT, directory), Deadline(_FILES_DEADLINE_S, ignore_load), packed.getvalue()
         )
         if result.status != 0:
             raise self._make_failure(f"write to {directory}: {result.last_line()}")
 
     # -- threads and exceptions
 
-    async def _run_in_thread(self, description: str, work: Callable[[], T], deadline_s: float) -> T:
+    async def _run_in_thread(self, description: str, work: Callable[[], T], deadline: Deadline) -> T:
         """Return the result of calling `work` in a thread. Timeouts and SSH errors become `EnvironmentFailure`."""
         from paramiko import SSHException
 
         try:
-            return await run_in_thread("ssh", work, deadline_s)
+            return await run_in_thread("ssh", work, deadline)
         except TimeoutError as error:
-            raise self._make_failure(f"{description}: not finished within {deadline_s:g} s") from error
+            raise self._make_failure(f"{description}: not finished within {deadline.missed_s:g} s") from error
         except (SSHException, OSError, EOFError) as error:
             # paramiko's EOFError has no message
             raise self._make_failure(f"{description}: {str(error) or 'the connection was lost'}") from error
@@ -389,7 +404,7 @@ def _read_stderr(channel: paramiko.Channel) -> bytes:
 
 def _skip_greeting(channel: paramiko.Channel) -> None:
     """Read up to where the command's own output begins. Raises OSError if the login never gets to the command."""
-    channel.settimeout(_DEADLINE_S)
+    channel.settimeout(_BOUND_S)
     greeting, end = bytearray(), _OUTPUT_MARKER.encode()
     while not greeting.endswith(end):
         if not (byte := channel.recv(1)):

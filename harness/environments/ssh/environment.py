@@ -18,6 +18,7 @@ from typing import Annotated, ClassVar
 import msgspec
 from msgspec.structs import asdict
 
+from splitbrain.harness.agent.deadline import Deadline
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.environments.real.environment import CHAIN_PREFIX, AgentEnvironment
 from splitbrain.harness.environments.real.rpc import Channel
@@ -102,7 +103,7 @@ class SshEnvironment(AgentEnvironment):
     async def _resolve_address(self, node: Node) -> str:
         """Return the address at which the other nodes reach it. Raises `UsageError`, TimeoutError."""
         resolve = partial(resolve_node_address, self._hosts[node], self._connections[node].endpoint)
-        return await run_in_thread("resolve", resolve, _RESOLVE_DEADLINE_S)
+        return await run_in_thread("resolve", resolve, Deadline(_RESOLVE_DEADLINE_S))
 
     async def _prepare_machine(self, node: Node) -> None:
         """Connect to the node's machine, gain root, record the node's location, and install the agent's packages."""

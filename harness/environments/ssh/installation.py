@@ -35,7 +35,7 @@ _CREATE_VENV_SCRIPT = """
 exec "$3" -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
 """
 _CLEAN_SCRIPT = Path(__file__).with_name("clean.sh")
-_CLEAN_DEADLINE_S = 60.0
+_CLEAN_DEADLINE_S = 600.0
 
 
 async def run_directory(connection: SshConnection, token: str) -> str:

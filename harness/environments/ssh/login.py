@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.errors import UsageError
 
@@ -146,7 +147,7 @@ def _read_ssh_config(path: Path, host: str) -> str:
     if shutil.which("ssh") is None:
         raise UsageError(f"{path} has an Include, which only ssh can follow: install the package openssh-client")
     command = ["ssh", "-G", "-T", "-F", str(path), "--", host]
-    result = subprocess.run(command, input="", capture_output=True, text=True, timeout=_CONFIG_DEADLINE_S, check=False)
+    result = run_patiently(command, _CONFIG_DEADLINE_S, text=True)
     if result.returncode:
         raise ValueError(" ".join(result.stderr.split()))
     return "\n".join(re.findall(r"(?m)^(?:hostname|port|user|identityfile) .*", result.stdout))
