@@ -13,11 +13,11 @@ import os
 import re
 import shutil
 import stat
-import subprocess
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
+from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.store import DEFINITION, HISTORY
 from splitbrain.harness.stored_runs import catalogue
 from splitbrain.harness.vm import imports
@@ -229,4 +229,4 @@ def _list_packaged_files(packages: Collection[str], programs: Iterable[str]) -> 
 
 def _ask(*command: str) -> str:
     """Return the output of a query, which fails if it has no answer for one of its arguments."""
-    return os.fsdecode(subprocess.run(command, capture_output=True, timeout=_TIMEOUT_S, check=False).stdout)
+    return os.fsdecode(run_patiently(command, _TIMEOUT_S).stdout)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
@@ -11,10 +12,12 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import msgspec
 
+from splitbrain.harness.agent.deadline import Deadline, wait_for_data, watch_process
+from splitbrain.harness.agent.processes.procfs import read_cpu_s
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
@@ -25,7 +28,9 @@ CLOCK = "shift=0,sleep=off,align=off,rr=record,rrfile=/dev/null"
 """Recording makes QEMU's main loop and the CPU take turns. Otherwise they race to advance an idle guest's clock."""
 KNOWN_VERSIONS = "use QEMU 7.2 or 10.0"
 SILENCE_S = 120.0
-"""A guest reports several times per second of its clock. If it says nothing for this long, it hangs."""
+"""A guest sends several reports per second of its clock. It hangs if QEMU computes or rests for this long without
+one. The time that QEMU waits for a processor does not count.
+"""
 
 _CPU = "Westmere,level=13,+xsave,+xsaveopt,+avx,+avx2,+fma,+f16c,+bmi1,+bmi2,+abm,+movbe,+rdtscp,+adx"
 """x86-64-v3, without RDRAND, whose state is not part of a snapshot."""
@@ -50,7 +55,8 @@ class Machine:
         try:
             self._monitor.sendall(json.dumps({"execute": command, "arguments": arguments}).encode())
             with self._monitor.makefile("rb", buffering=0) as lines:
-                for reply in map(json.loads, lines):
+                while line := self._read_reply(lines):
+                    reply = json.loads(line)
                     if "error" in reply:
                         raise EnvironmentFailure(f"QEMU refused {command}: {reply['error']['desc']}")
                     if "return" in reply:
@@ -58,6 +64,14 @@ class Machine:
         except OSError as error:
             raise self._explain(f"QEMU does not answer ({error})") from None
         raise self._explain("QEMU has exited")
+
+    def _read_reply(self, lines: io.RawIOBase) -> bytes:
+        wait_for_data(self._monitor, self.create_deadline())
+        return lines.readline()
+
+    def create_deadline(self) -> Deadline:
+        """Return a deadline for one step of QEMU."""
+        return Deadline(SILENCE_S, watch_process(self._process.pid))
 
     def transfer_snapshot(self, verb: str) -> None:
         """Do `savevm` or `loadvm`, without the image and the mailbox. `migrate` would abort a QEMU that records."""
@@ -68,18 +82,24 @@ class Machine:
     def run(self) -> Iterator[mailbox.Message]:
         """Let the guest run, and yield its messages."""
         self.ask("cont")
-        line, silence_s = b"", 0.0  # counted and not measured, since this process may be suspended
         with (self._directory / "messages").open("rb") as messages:
-            while silence_s < SILENCE_S:
-                if (line := line + messages.readline()).endswith(b"\n"):
-                    yield msgspec.json.decode(line, type=mailbox.Message)
-                    line, silence_s = b"", 0.0
-                elif self._process.poll() is not None:
-                    raise self._explain("the virtual machine has stopped")
-                else:
-                    time.sleep(_POLL_S)
-                    silence_s += _POLL_S
-        raise self._explain(f"the virtual machine hangs: it has been silent for {SILENCE_S:g} s")
+            while True:
+                yield self._wait_for_message(messages)
+
+    def _wait_for_message(self, messages: BinaryIO) -> mailbox.Message:
+        deadline = self.create_deadline()
+        # A guest that hangs usually spins, which the deadline would take for progress until its bound.
+        cpu_limit_s = read_cpu_s(self._process.pid) + SILENCE_S
+        line = b""
+        while not deadline.has_passed() and read_cpu_s(self._process.pid) < cpu_limit_s:
+            line += messages.readline()
+            if line.endswith(b"\n"):
+                message: mailbox.Message = msgspec.json.decode(line, type=mailbox.Message)
+                return message
+            if self._process.poll() is not None:
+                raise self._explain("the virtual machine has stopped")
+            time.sleep(_POLL_S)
+        raise self._explain(f"the virtual machine hangs: it has been silent for {deadline.missed_s:g} s")
 
     def _explain(self, problem: str) -> EnvironmentFailure:
         text = (self._directory / "console").read_text(errors="replace")
@@ -162,9 +182,9 @@ def _time_naps(clock: str) -> bytes:
         with _start(
             directory, ["-cpu", "qemu64,-apic", "-bios", "./firmware", "-debugcon", "file:naps"], clock
         ) as machine:
-            deadline = time.monotonic() + SILENCE_S
+            deadline = machine.create_deadline()
             while (directory / "naps").stat().st_size < _NAPS:
-                if time.monotonic() > deadline:
-                    raise EnvironmentFailure(f"QEMU did not finish the test of its clock in {SILENCE_S:g} s")
+                if deadline.has_passed():
+                    raise EnvironmentFailure(f"QEMU did not finish the test of its clock in {deadline.missed_s:g} s")
                 machine.ask("cont")
         return (directory / "naps").read_bytes()

@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.agent.libfaketime import find_library
 from splitbrain.harness.environments.clock_modes import LIBFAKETIME
 from splitbrain.harness.environments.temporary import scratch_directory
@@ -106,7 +107,7 @@ def _survey_in(test: Test, directory: Path | None) -> Needs:
                 capture_output=True,
                 cwd=directory or scratch,
                 env={**os.environ, "TMPDIR": str(scratch)},  # the guest creates its own temporary files
-                timeout=_TIMEOUT_S,
+                timeout=scale_to_load(_TIMEOUT_S),
                 check=True,
             )
         except subprocess.CalledProcessError as error:

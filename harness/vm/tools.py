@@ -14,6 +14,7 @@ import subprocess
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.escape import short
 from splitbrain.harness.store import Say
@@ -54,11 +55,11 @@ def ensure_cached(name: str, build: Callable[[Path], None]) -> Path:
 def call(*command: str | Path, cwd: Path | None = None, env: Mapping[str, str] | None = None) -> bytes:
     """Return the output of a program. Raises `EnvironmentFailure`."""
     try:
-        done = subprocess.run(command, input=b"", capture_output=True, cwd=cwd, env=env, timeout=_TIMEOUT_S, check=True)
+        done = run_patiently(command, _TIMEOUT_S, check=True, cwd=cwd, env=env)
     except (subprocess.SubprocessError, OSError) as error:
         reason = (getattr(error, "stderr", None) or b"").decode(errors="replace").strip().rpartition("\n")[2]
         raise EnvironmentFailure(f"{Path(command[0]).name} failed: {short(reason or str(error), 300)}") from None
-    return done.stdout
+    return bytes(done.stdout)
 
 
 def find_program(name: str) -> str | None:
