@@ -11,6 +11,8 @@ import time
 from pathlib import Path
 
 _NEXT_RELEASE = "0.3.0"
+_GIT_TIMEOUT_S = 60
+"""Generous, since a run that lost its version on a busy machine would seem to come from other code."""
 _ROOT = Path(__file__).resolve().parent.parent
 _PACKAGED_PATHS = ("pyproject.toml", "checkers", "harness", "raft_impl", "src", "docker")
 _VERSION_FILE = Path(__file__).with_name("VERSION")
@@ -59,8 +61,10 @@ def _read_last_commit() -> tuple[int, str] | None:
         # Run both concurrently, since every command waits for them.
         with subprocess.Popen(date, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as date_process:
             try:
-                status_result = subprocess.run(status, capture_output=True, text=True, timeout=5, check=True)
-                seconds = int(date_process.communicate(timeout=5)[0])
+                status_result = subprocess.run(
+                    status, capture_output=True, text=True, timeout=_GIT_TIMEOUT_S, check=True
+                )
+                seconds = int(date_process.communicate(timeout=_GIT_TIMEOUT_S)[0])
             finally:
                 date_process.kill()
     except (OSError, subprocess.SubprocessError, ValueError):

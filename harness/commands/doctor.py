@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from splitbrain.checkers.kernels.loader import HOW_TO_COMPILE, explain_uncompiled
 from splitbrain.harness.agent import layers
+from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.agent.libfaketime import find_library
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
@@ -143,11 +144,11 @@ def _probe_program(name: str, *arguments: str) -> str:
 
 def _read_first_output_line(*command: str) -> str:
     """Return the first line that the command prints. Raises `Missing` if it fails."""
-    result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
+    result = run_patiently(command, _TIMEOUT_S, text=True)
     lines = (result.stdout.strip() or result.stderr.strip()).splitlines() or [""]
     if result.returncode != 0:
         raise Missing(lines[-1] or f"exit status {result.returncode}")
-    return lines[0]
+    return str(lines[0])
 
 
 def _probe_user_namespaces() -> str:

@@ -16,6 +16,7 @@ from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from typing import Any, Self, TypeVar
 
+from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import Interrupted, UsageError
 
@@ -124,7 +125,7 @@ class _Worker:
         if self._has_programs:
             with suppress(OSError):
                 self.connection.send(None)
-            self._process.join(_CLEANUP_TIMEOUT_S)
+            self._process.join(scale_to_load(_CLEANUP_TIMEOUT_S))
         self._process.kill()
         self._process.join()
         self.connection.close()

@@ -6,13 +6,13 @@ import json
 import os
 import re
 import site
-import subprocess
 import sys
 from functools import cache
 from inspect import getfile
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
@@ -29,7 +29,8 @@ def identify_code(campaign: str, cell: Cell) -> set[tuple[str, str]]:
         return {("splitbrain", VERSION)}
     # A new process, because a worker outlives campaigns and would keep the modules that it has imported.
     command = [sys.executable, "-P", "-m", __name__, cell.system, cell.workload or "register", cell.client or ""]
-    if (done := subprocess.run(command, input="", capture_output=True, text=True, timeout=300, check=False)).returncode:
+    done = run_patiently(command, 300, text=True)
+    if done.returncode:
         raise UsageError(done.stderr.strip().rpartition("\n")[2].split(": ", 1)[-1])
     digests = json.loads(done.stdout.splitlines()[-1])
     return {("splitbrain", VERSION), *((Path(path).name, digest) for path, digest in digests.items())}

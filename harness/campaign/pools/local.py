@@ -23,6 +23,7 @@ from typing import BinaryIO
 
 import msgspec
 
+from splitbrain.harness.agent.deadline import Deadline, scale_to_load
 from splitbrain.harness.agent.processes.procfs import read_process_state
 from splitbrain.harness.campaign.pools.exits import RESULTS_LOST, ProcessExit, record_exit
 from splitbrain.harness.errors import (
@@ -306,7 +307,7 @@ def _wait_for_exit(process: RunProcess, seconds: float, children: ChildProcesses
     deadline = time.monotonic() + seconds
     while (remaining_s := deadline - time.monotonic()) > 0:
         if children.stopping:
-            return process.wait_for_exit(min(remaining_s, _GRACE_S))
+            return process.wait_for_exit(min(remaining_s, scale_to_load(_GRACE_S)))
         if process.wait_for_exit(min(remaining_s, _POLL_S)):
             return True
     return False
@@ -316,7 +317,10 @@ def terminate_process(process: RunProcess) -> None:
     """Terminate the whole process group: SIGTERM first, so that the run can tear down, then SIGKILL."""
     if not process.wait_for_exit(0):
         process.signal_group(signal.SIGTERM)
-        process.wait_for_exit(_GRACE_S)
+        deadline = Deadline(_GRACE_S)  # not one that watches the run, whose nodes may be busy while it hangs
+        while not process.wait_for_exit(deadline.poll_s):
+            if deadline.has_passed():
+                break
     process.signal_group(signal.SIGKILL)
 
 

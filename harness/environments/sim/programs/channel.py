@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.agent.clock_layer.tracee import write_memory
+from splitbrain.harness.agent.deadline import Deadline, scale_to_load
 from splitbrain.harness.agent.launcher.seccomp import Listener, Notification
 from splitbrain.harness.environments.sim.programs.escapes import EscapeError, Stack, parse_traceback
 from splitbrain.harness.environments.sim.programs.syscalls import CallHandler
@@ -71,7 +72,7 @@ class Channel:
         with suppress(ConnectionError):  # `receive` reports that the process is gone
             protocol.send_message(self._connection.send, message)
 
-    def receive(self, timeout_s: float = _REPLY_TIMEOUT_S) -> Any:  # noqa: ANN401 - see `protocol`
+    def receive(self, timeout_s: float | None = None) -> Any:  # noqa: ANN401 - see `protocol`
         """Return the next message, or `SUSPENDED`. Raises EOFError if the process has ended, and `EscapeError`."""
         watchdog, own_descriptor = Watchdog(timeout_s, self.handler.is_real), self._connection.fileno()
         while True:
@@ -115,8 +116,9 @@ class Channel:
             return ()
         with suppress(ProcessLookupError):
             os.kill(self._find_active_process(), protocol.TRACEBACK_SIGNAL)
-        deadline_s, text = time.monotonic() + _TRACEBACK_TIMEOUT_S, b""
-        while time.monotonic() < deadline_s:
+        deadline = Deadline(_TRACEBACK_TIMEOUT_S)
+        text = b""
+        while not deadline.has_passed():
             if call is not None:
                 call.return_error(errno.EPERM)
             time.sleep(_TRACEBACK_POLL_MS / 1000)
@@ -133,9 +135,12 @@ class Channel:
 
 
 class Watchdog:
-    """Watches one step. A process that `is_real` may compute and sleep until the timeout."""
+    """Watches one step. A process that `is_real` may compute and sleep until the timeout.
 
-    def __init__(self, timeout_s: float, is_real: bool) -> None:
+    `timeout_s` is one of the system under test. Without it, the harness's own applies, which follows the load.
+    """
+
+    def __init__(self, timeout_s: float | None, is_real: bool) -> None:
         self._timeout_s, self._is_real = timeout_s, is_real
         self._began_s = self._checked_s = time.monotonic()
         self._previous: tuple[int, float] | None = None
@@ -147,8 +152,9 @@ class Watchdog:
         if (now_s := time.monotonic()) - self._checked_s < CHECK_PERIOD_S and not is_quiet:
             return
         self._checked_s = now_s
-        if now_s - self._began_s > self._timeout_s:
-            raise EscapeError(f"it did not finish within {self._timeout_s:g} s of real time")
+        timeout_s = self._timeout_s or scale_to_load(_REPLY_TIMEOUT_S)
+        if now_s - self._began_s > timeout_s:
+            raise EscapeError(f"it did not finish within {timeout_s:g} s of real time")
         if self._is_real:
             return
         state, cpu_s = read_process_state(pid := find_pid())

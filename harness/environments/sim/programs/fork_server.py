@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.agent import libc
 from splitbrain.harness.agent.clock_layer.vdso import find_functions
+from splitbrain.harness.agent.deadline import Deadline, wait_for_data, watch_process
 from splitbrain.harness.agent.launcher.seccomp import Listener
 from splitbrain.harness.environments.sim.programs import syscalls
 from splitbrain.harness.environments.sim.programs.channel import Channel, SharedFiles, read_process_state
@@ -130,8 +131,10 @@ class ForkServer:
 
     def _set_up(self, interpreter: Interpreter) -> tuple[str, list[str], int]:
         """Check the version and have the filter installed. Return the version, `sys.path` and the clock's address."""
+        deadline = Deadline(_START_TIMEOUT_S, watch_process(self.pid))
         greeting = b""
         while not greeting.endswith(b"\n"):
+            wait_for_data(self._descriptors, deadline)
             greeting += self._descriptors.recv(100) or _raise_eof()
         implementation, *version = greeting.decode().split()
         if reason := describe_unsupported_python(implementation, tuple(map(int, version))):
@@ -142,6 +145,7 @@ class ForkServer:
         protocol.send_message(self._requests.send, settings)
         with open(create_environ_file(dict.fromkeys(interpreter.hidden_names, "")), "rb") as names:
             socket.send_fds(self._descriptors, [b"."], [names.fileno()])
+        wait_for_data(self._descriptors, deadline)
         _, listeners, _, _ = socket.recv_fds(self._descriptors, 1, 1, socket.MSG_CMSG_CLOEXEC)
         self._listener = Listener(listeners[0] if listeners else _raise_eof())
         self._channel = Channel(self._requests, self.pid, self._listener, self._handler)
