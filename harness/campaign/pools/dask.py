@@ -21,6 +21,7 @@ import msgspec
 from distributed import Client, Future, as_completed, get_worker
 from distributed.client import ClosedClientError, WorkerStartTimeoutError
 
+from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.campaign.pools.code import identify_code
 from splitbrain.harness.campaign.pools.exits import LostViolationError, ProcessExit, record_exit
 from splitbrain.harness.campaign.pools.local import ChildProcesses, RunLimits, Task, run_task
@@ -69,8 +70,8 @@ def connect(address: str, keep_all_files: bool, say: Say) -> Callable[[Iterable[
     for name in ("distributed.client", "distributed.batched"):
         logging.getLogger(name).setLevel(logging.CRITICAL)
     try:
-        client = Client(address, timeout=_CONNECT_TIMEOUT_S)
-        client.wait_for_workers(1, timeout=_CONNECT_TIMEOUT_S)
+        client = Client(address, timeout=scale_to_load(_CONNECT_TIMEOUT_S))
+        client.wait_for_workers(1, timeout=scale_to_load(_CONNECT_TIMEOUT_S))
         client.subscribe_topic("all", report_lost_worker)
         versions = client.run(_get_version)
     except WorkerStartTimeoutError as error:
@@ -118,7 +119,8 @@ def run_all(tasks: Iterable[Task], client: Client, keep_all_files: bool) -> Gene
     finally:
         with suppress(*_SCHEDULER_ERRORS):
             for done in [future for future in submitted.values() if future.status == "finished"]:
-                _record_violation(in_flight[done.key], unpack_run(done.result(_FETCH_TIMEOUT_S)).row)
+                packed = done.result(scale_to_load(_FETCH_TIMEOUT_S))
+                _record_violation(in_flight[done.key], unpack_run(packed).row)
         with suppress(*_SCHEDULER_ERRORS):
             client.cancel(list(futures.futures))
         client.close()

@@ -28,8 +28,6 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-from splitbrain.harness.agent.deadline import run_patiently
-
 _NAMESPACE_VARIABLE = "SPLITBRAIN_NAMESPACE"
 _OTHER_NAMESPACES = ("--net", "--pid", "--fork", "--mount-proc")
 _UNSHARE = ("unshare", "--user", "--map-root-user", *_OTHER_NAMESPACES)
@@ -65,6 +63,8 @@ def adopt() -> None:
 def why_unavailable() -> str | None:
     """Return in one line why this machine cannot provide such a namespace, with the next step; None if it can."""
     import shutil  # imported lazily: every run calls `is_inside`, and most need nothing else
+
+    from splitbrain.harness.agent.deadline import run_patiently
 
     environment = _child_environment()
     for program, package in (("unshare", "util-linux"), ("iptables", "iptables")):
