@@ -3,14 +3,19 @@
 PYTHON ?= python3
 PYTEST_ARGS ?=
 FUZZ_ARGS ?=
+# The number of days since 1970. It chooses the night's share of each long sweep.
+NIGHT ?= $(shell expr $$(date +%s) / 86400)
+BASE ?= $(shell git rev-parse --verify --quiet origin/main || echo HEAD)
 # Without compiled files every test process would compile all sources again.
 export PYTHONDONTWRITEBYTECODE :=
-# Real nodes race real timers, and lose if there are more workers than processors.
-JOBS ?= $(shell nproc)
+# Quick tests compute. Most nightly tests wait for real nodes, so one worker would leave its processor half idle.
+WORKERS_PER_PROCESSOR := 1
+test-nightly test-changed test-all: WORKERS_PER_PROCESSOR := 2
+JOBS ?= $(shell expr $(WORKERS_PER_PROCESSOR) \* $$(nproc))
 VENV := .venv
 SETUP := $(VENV)/.setup
 TEST_SETUP := $(VENV)/.test-setup
-PYTEST := $(VENV)/bin/pytest --numprocesses $(JOBS) --dist worksteal
+PYTEST = $(VENV)/bin/pytest --numprocesses $(JOBS) --dist worksteal
 # This compiles only what has changed.
 # Bytecode is for those who set PYTHONDONTWRITEBYTECODE: without it, every agent and daemon would compile its sources.
 COMPILE_KERNELS := $(VENV)/bin/python scripts/compile_kernels.py && $(VENV)/bin/python -m compileall -q harness checkers raft_impl src
@@ -18,11 +23,11 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-release test-nightly lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-watches fuzz-kernels lock wheel clean
+.PHONY: help setup test-setup demo test test-integration test-release test-nightly test-changed test-all lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-watches fuzz-kernels lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' Makefile | expand -t 18
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' Makefile | expand -t 20
 
 setup: $(SETUP) ## make .venv, compile the checker's kernels, and install missing system packages if root
 	@$(COMPILE_KERNELS)
@@ -33,21 +38,32 @@ test-setup: $(TEST_SETUP) ## add what only tests, linters and the manual use
 demo: setup ## test a correct Raft, then a broken one
 	$(VENV)/bin/splitbrain demo
 
-# Each test belongs to exactly one of these three targets.
+# Each test belongs to one of four tiers; see tests/support/tiers.py.
 test: test-setup ## run the quick tests; more options in PYTEST_ARGS="..."
-	$(PYTEST) -m "not (slow or docker or release)" $(PYTEST_ARGS)
+	$(PYTEST) --tier quick --durations 10 --durations-min 1 $(PYTEST_ARGS)
+
+test-integration: test-setup ## run the tests that start nodes or a browser, or take up to a few seconds
+	$(PYTEST) --tier integration $(PYTEST_ARGS)
 
 test-release: test-setup ## run the compatibility suite, a sample of mutants, and a real run in each environment
-	$(PYTEST) -m release $(PYTEST_ARGS)
+	$(PYTEST) --tier release $(PYTEST_ARGS)
 
-test-nightly: test-setup ## run all other tests: those that are long, need containers, or depend on chance
-	$(PYTEST) -m "(slow or docker) and not release" $(PYTEST_ARGS)
+test-nightly: test-setup ## run the tests that are long or need containers; NIGHT=N chooses a third of each long sweep
+	$(PYTEST) --tier nightly --night $(NIGHT) $(PYTEST_ARGS)
+
+# Exit code 5 means that these files have only quick tests.
+test-changed: test-setup ## run all but the quick tests of the folders that have changed since the commit BASE
+	@files=$$($(VENV)/bin/python scripts/changed_tests.py "$(BASE)") && if [ -n "$$files" ]; then \
+	  $(PYTEST) --tier integration --tier release --tier nightly $$files $(PYTEST_ARGS) || [ $$? = 5 ]; fi
+
+test-all: test-setup ## run every test, with the whole of each sweep
+	$(PYTEST) $(PYTEST_ARGS)
 
 lint: test-setup ## check style and types
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/mypy benchmarks scripts/compile_kernels.py scripts/generate_reference.py scripts/mkdocs_hooks.py
+	$(VENV)/bin/mypy benchmarks scripts/changed_tests.py scripts/compile_kernels.py scripts/generate_reference.py scripts/mkdocs_hooks.py
 
 check: lint test ## run lint and test
 

@@ -19,12 +19,14 @@ from itertools import islice
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.local.environment import LocalEnvironment
+from support import hangs, tiers
 from support.namespace_session import Namespaced
 from support.waiting import only_builder
 
@@ -32,13 +34,17 @@ _unavailable = {"docker": cache(DockerEnvironment.why_unavailable), "local": cac
 _namespaced = pytest.StashKey[Namespaced]()
 _has_own_hostname = pytest.StashKey[bool]()
 _CLONE_NEWUTS = 0x04000000  # from <linux/sched.h>; Python 3.12 has os.unshare
+_QUICK_TIMEOUT_S = 120
+
+
+def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(tiers)
+    pluginmanager.register(hangs)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    # Other tests keep the processors busy, so to make or to try any example may take longer than hypothesis allows.
-    slow = [HealthCheck.too_slow]
-    settings.register_profile("busy", settings.default, deadline=None, suppress_health_check=slow)
-    settings.load_profile("busy")
+    _configure_hypothesis(is_night=config.getoption("--night") is not None)
+    gc.set_threshold(50_000)  # as in the command, the default of 700 would slow simulations and checks down
     # A shell lets what it starts in the background ignore Ctrl-C, and nohup a hangup. Our children would inherit that,
     # and tests interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -49,6 +55,23 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(state.cleanup)
     os.environ["SPLITBRAIN_NO_SHRINK"] = "1"  # many campaigns fail on purpose; tests of shrinking unset it
     config.stash[_has_own_hostname] = _take_own_hostname()
+
+
+def _configure_hypothesis(is_night: bool) -> None:
+    """Draw the same examples on every machine and in any order of tests, except at night."""
+    settings.register_profile(
+        "splitbrain",
+        derandomize=not is_night,
+        database=None,
+        print_blob=True,
+        # Other tests keep the processors busy, so to make or to try an example may take any time.
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+    )
+    settings.load_profile("splitbrain")
+    if not is_night:
+        # Hypothesis also draws the literals of all modules that happen to be imported, and has no setting for that.
+        providers._get_local_constants = providers.Constants
 
 
 def _take_own_hostname() -> bool:
@@ -77,13 +100,8 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
-    if item.path.parent.name == "compatibility":  # its files are frozen, so they cannot have the marker themselves
-        item.add_marker(pytest.mark.release)
-
-
 @pytest.hookimpl(trylast=True)  # after pytest has put those together that share a fixture
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     # Images take a minute or more to build. Build them while the other processes run tests that need none. Then come
     # those tests that mostly wait: as the last ones they would leave the processors idle.
     needs_image = next((item for item in items if item.get_closest_marker("docker") is not None), None)
@@ -92,6 +110,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items[:] = _start_with(early, items, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
     for item in filter(_belongs_inside, items):
         item.add_marker(pytest.mark.timeout(0), append=False)  # the session inside has the same timeout
+    if config.getoption("--timeout") is None:
+        for item in items:
+            if tiers.find_tier(item) == tiers.QUICK and item.get_closest_marker("timeout") is None:
+                item.add_marker(pytest.mark.timeout(_QUICK_TIMEOUT_S))
 
 
 def _start_with(early: list[pytest.Item], items: list[pytest.Item], workers: int) -> list[pytest.Item]:

@@ -14,6 +14,7 @@ BENCHMARKS = ROOT / "benchmarks"
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     "command",
     [

@@ -42,6 +42,7 @@ def test_a_command_is_killed_at_the_timeout(load):
     assert process.exit_code is None
 
 
+@pytest.mark.integration
 def test_a_process_that_outlives_the_command_is_counted_and_killed(load):
     program = """
 import os, signal, time
@@ -128,12 +129,14 @@ def test_the_register_is_valid_in_every_format(load, suffix, tmp_path):
     assert (result.verdict, len(history)) == ("valid", 100)
 
 
+@pytest.mark.integration
 def test_the_custom_model_accepts_its_histories(load, tmp_path):
     cases = load("checker_cases")
     (path,) = cases.generated(cases.account, 100)(tmp_path)
     assert subprocess.check_output([sys.executable, BENCHMARKS / "account_model.py", path], text=True) == "valid\n"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("verdict", "exit_code"), [("valid", 0), ("unknown", 0), ("invalid", 1)])
 def test_a_peer_gets_the_model_and_the_files_and_must_be_right(verdict, exit_code, tmp_path):
     (log := tmp_path / "c01-ok.txt").write_text(
@@ -148,6 +151,7 @@ def test_a_peer_gets_the_model_and_the_files_and_must_be_right(verdict, exit_cod
     assert (row["peer"]["problem"] is None) == (verdict == "valid")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [("etcd", "need --etcd"), ("--peer /no/such/peer", "not an executable"), ("--repeat 0", "at least 1")],

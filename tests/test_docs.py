@@ -34,6 +34,7 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.storage import records
 from support import ROOT
+from support.preloaded import run_forked
 from support.sweeps import sweep
 
 DOCUMENTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
@@ -106,6 +107,7 @@ def test_the_module_exists(line):
     assert importlib.util.find_spec(line.words[2].split(".")[0]) is not None
 
 
+@pytest.mark.integration
 def test_a_node_has_every_option_that_is_named():
     done = subprocess.run(
         [sys.executable, "-m", "splitbrain.raft_impl", "--help"], capture_output=True, text=True, timeout=30
@@ -201,12 +203,12 @@ def test_the_simulator_guide_finds_shrinks_and_fixes_its_bug(tmp_path):
     assert re.search(r"output .* confirmed by (n\d), \1", output)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("document", sweep(sorted(FOLLOWED, key=total_s), few=1), ids=lambda document: document.name)
 def test_what_is_quick_can_be_done_as_it_is_written(document, tmp_path):
     """In the order of the document and in one directory, as a reader would; a verdict is no failure of the command."""
     for line in quick_lines(document):
-        command = [sys.executable, "-m", "splitbrain", *line.words[1:]]
-        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
+        done = run_forked(*line.words[1:], cwd=tmp_path, timeout=120)
         assert done.returncode in (0, 1, 2), f"{line}\n{done.stderr}"
         assert done.stdout
 

@@ -72,6 +72,7 @@ def repository(tmp_path) -> Path:
     return tmp_path
 
 
+@pytest.mark.integration
 def test_the_wheel_installs_one_package(site):
     names = {path.name for path in site.iterdir() if path.name != "bin"}
     assert names == {"splitbrain", "splitbrain.pth", next(name for name in names if name.endswith(".dist-info"))}
@@ -139,6 +140,7 @@ def test_an_old_program_runs_and_is_told_the_new_names(python, tmp_path):
     assert "--peer" in run(python, "-m", "raft_impl", "--help", cwd=tmp_path)
 
 
+@pytest.mark.integration
 def test_a_folder_without_a_package_hides_nothing_and_is_not_hidden(python, tmp_path):
     for name in ("harness", "checkers"):
         (tmp_path / name).mkdir()

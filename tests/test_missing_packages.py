@@ -42,6 +42,7 @@ def splitbrain(tmp_path):
     return run
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("environment", ["sim", pytest.param("local", marks=pytest.mark.local)])
 def test_without_extras_runs_and_checks_work(splitbrain, environment, tmp_path):
     ran = splitbrain(*RUN, "--env", environment, "--store", "store", "--json")
@@ -50,6 +51,7 @@ def test_without_extras_runs_and_checks_work(splitbrain, environment, tmp_path):
     assert splitbrain("check", str(run)).returncode == 0
 
 
+@pytest.mark.integration
 def test_doctor_does_not_blame_the_engine_for_a_missing_package(splitbrain):
     checks = {check["name"]: check for check in json.loads(splitbrain("doctor", "--json").stdout)["checks"]}
     for name in ("Docker Engine", "node image", "NET_ADMIN in containers"):
@@ -57,6 +59,7 @@ def test_doctor_does_not_blame_the_engine_for_a_missing_package(splitbrain):
         assert checks[name]["remedy"] == "install the Docker SDK first"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("extra", "package", "words"),
     [

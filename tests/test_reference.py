@@ -14,6 +14,7 @@ from support import ROOT
 REFERENCE = ROOT / "docs" / "reference"
 
 
+@pytest.mark.integration
 def test_the_reference_is_up_to_date():
     generated = runpy.run_path(str(ROOT / "scripts" / "generate_reference.py"))["generate_pages"]()
     stored = {path.name: path.read_text(encoding="utf-8") for path in REFERENCE.glob("*.md")}

@@ -39,6 +39,7 @@ def test_a_wheel_for_a_platform_must_be_compiled():
     assert "assert not find_uncompiled()" in CIBUILDWHEEL["test-command"][0]
 
 
+@pytest.mark.integration
 def test_the_history_that_tests_each_wheel_is_valid():
     _, *arguments = shlex.split(CIBUILDWHEEL["test-command"][1].format(project=shlex.quote(str(ROOT))))
     assert subprocess.run([sys.executable, "-m", "splitbrain", *arguments], capture_output=True).returncode == 0

@@ -133,6 +133,7 @@ def exercise_prune(splitbrain, directory):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.waits
 def test_the_installed_wheel_works(scripts, tmp_path):
     """This is one test so that pytest-xdist does not make the same installation in several processes."""

@@ -1,4 +1,4 @@
-# The tests of splitbrain that ci.yml leaves out, and the quick tests on newer versions of Python.
+# The tests of splitbrain that ci.yml leaves out, and the quick and integration tests on newer versions of Python.
 name: nightly tests
 on:
   schedule:
@@ -15,8 +15,8 @@ jobs:
       matrix:
         include:
           - { python: "3.11", target: test-nightly }
-          - { python: "3.12", target: test }
-          - { python: "3.13", target: test }
+          - { python: "3.12", target: test test-integration }
+          - { python: "3.13", target: test test-integration }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5

@@ -255,6 +255,7 @@ print(check([write, read], "register").verdict, *sorted({"networkx", "numpy"} & 
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("result", "printed"), [(1, "valid"), (2, "invalid networkx")])
 def test_networkx_is_loaded_only_to_confirm_a_refutation(result: int, printed: str) -> None:
     command = [sys.executable, "-c", HEAVY_AFTER_A_CHECK, str(result)]

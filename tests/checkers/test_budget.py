@@ -83,6 +83,7 @@ def test_the_obvious_order_is_tried_within_the_budget_of_steps() -> None:
     assert "the budget of 10 steps is spent" in result.reason
 
 
+@pytest.mark.integration
 def test_a_dense_graph_of_precedence_is_not_drawn_past_the_budget() -> None:
     early = [Operation(f="add", value=1, process=n, call_time=0, return_time=999) for n in range(600)]
     late = [Operation(f="add", value=1, process=n, call_time=1000 + n, return_time=10_000) for n in range(600)]
@@ -122,6 +123,7 @@ def many_states() -> History:
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("made", "model", "engine"),
     [

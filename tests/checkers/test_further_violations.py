@@ -189,6 +189,7 @@ def store_history(seed, lag, forgets_at, has_versions):
     return History.of_operations(ops)
 
 
+@pytest.mark.integration
 @settings(max_examples=15)
 @given(st.integers(0, 10**6), st.sampled_from([30, 100, 300]), st.booleans())
 def test_lag_and_loss_are_told_apart(seed, lag, has_versions):
@@ -213,6 +214,7 @@ def as_map_history(history, model):
     ]
 
 
+@pytest.mark.integration
 @settings(max_examples=10)
 @given(st.integers(0, 10**6), st.sampled_from([30, 100, 300]), st.sampled_from(["kv", "multi-register"]))
 def test_lag_and_loss_are_told_apart_in_maps(seed, lag, model):

@@ -39,6 +39,7 @@ def read_results(run):
     return json.loads((run / "results.json").read_text())
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     "where", ["local", *(pytest.param(name, marks=pytest.mark.docker) for name in ("docker", "attach", "ssh"))]
 )

@@ -101,6 +101,7 @@ def killed_at(step: str, environment: str, directory: Path) -> int:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.leftovers
 @pytest.mark.parametrize("environment", ENVIRONMENTS)
 @pytest.mark.parametrize("step", sweep(FAULT_AT, few=1))

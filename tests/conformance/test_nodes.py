@@ -75,6 +75,7 @@ def with_docker(*names):
     return [pytest.param(name, marks=pytest.mark.docker) for name in names]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("where", ["local", *with_docker("docker", "image", "ssh")])
 def test_every_fault_works_on_nodes_that_the_run_creates(where, request, tmp_path):
     system = f"{PAXOS}:{'EverythingInImage' if where == 'image' else 'Everything'}"
@@ -100,6 +101,7 @@ def test_a_node_that_ignores_sigterm_is_killed(where, request, tmp_path):
     assert "shutdown" in results["warnings"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("where", ["local", *with_docker("image")])
 @pytest.mark.parametrize(("reaction", "code"), [("panic", 1), ("fail", 0)])
 def test_a_panic_in_a_shutdown_is_a_crash(where, reaction, code, request, tmp_path):
@@ -158,6 +160,7 @@ def end(harness, tmp_path, number):
 
 
 @pytest.mark.docker
+@pytest.mark.rotated
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
 @pytest.mark.parametrize("fault", ["shutdown", "stop-neighbour"])
 def test_a_stopped_container_runs_again_however_the_harness_ends(attach, tmp_path, fault, number):
@@ -176,6 +179,7 @@ def test_a_stopped_container_runs_again_however_the_harness_ends(attach, tmp_pat
 
 
 @pytest.mark.docker
+@pytest.mark.rotated
 @pytest.mark.parametrize(("where", "adapter"), [("ssh", "Stoppable"), ("service", "StoppableService")])
 @pytest.mark.parametrize("fault", ["shutdown", "stop-neighbour"])
 def test_heal_restores_machines_with_a_stopped_node(where, adapter, fault, request, machines_in_containers, tmp_path):

@@ -196,6 +196,7 @@ def test_an_unreachable_machine_is_reported_in_one_line(machines: Machines, stor
     assert ledgers() == []
 
 
+@pytest.mark.rotated
 @pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_heal_cleans_machines_after_a_killed_harness(machines: Machines, tmp_path: Path, seed: int) -> None:

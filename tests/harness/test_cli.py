@@ -221,6 +221,7 @@ def test_json_is_one_object_and_nothing_else(splitbrain):
     assert (Path(results["run"]) / "history.jsonl").exists()
 
 
+@pytest.mark.integration
 def test_the_command_that_it_names_makes_the_same_run(splitbrain):
     first, again = (json.loads(splitbrain(*words, "--json")[1]) for words in (SIM, (*SIM, "--store", "other")))
     words = first["command"].split()[1:]
@@ -229,6 +230,7 @@ def test_the_command_that_it_names_makes_the_same_run(splitbrain):
     assert histories[0] == histories[1] == histories[2]
 
 
+@pytest.mark.integration
 def test_a_run_that_is_invalid_exits_with_1_and_one_that_proves_nothing_with_2(splitbrain):
     # There is no third node to be the bridge: the nemesis has nothing to do.
     code, out, _ = splitbrain(*SIM, "--nodes", "2", "--nemesis", "partition:bridge")
@@ -374,6 +376,7 @@ main()
 """
 
 
+@pytest.mark.integration
 def test_a_signal_just_before_a_task_starts_prints_no_warning(tmp_path):
     command = [sys.executable, "-c", SIGNAL_BEFORE_A_TASK_STARTS, "run", "--env", "sim"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
@@ -381,6 +384,7 @@ def test_a_signal_just_before_a_task_starts_prints_no_warning(tmp_path):
     assert "Warning" not in done.stderr
 
 
+@pytest.mark.integration
 def test_a_run_that_was_killed_leaves_a_history_that_can_be_checked(tmp_path, splitbrain):
     process, history = started(tmp_path / "store")
     process.kill()
@@ -392,6 +396,7 @@ def test_a_run_that_was_killed_leaves_a_history_that_can_be_checked(tmp_path, sp
     assert not (history.parent / "results.json").exists()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("env", sweep(["sim", "local"], few=1))
 def test_a_run_under_nohup_goes_on_when_its_terminal_is_gone(tmp_path, env):
     if env == "local" and (reason := LocalEnvironment.why_unavailable()):
@@ -411,6 +416,7 @@ def test_a_run_under_nohup_goes_on_when_its_terminal_is_gone(tmp_path, env):
     assert err.splitlines()[-1] == "splitbrain: interrupted; everything it started has been stopped"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "variables",
     [
@@ -448,6 +454,7 @@ def test_doctor_and_auto_know_where_no_ledger_can_be_kept(splitbrain, monkeypatc
     assert splitbrain("heal")[0] == 0
 
 
+@pytest.mark.integration
 def test_doctor_leaves_nothing_where_a_ledger_can_be_kept(splitbrain, monkeypatch, tmp_path):
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "deep" / "state"))
     code, out, _ = splitbrain("doctor", "--json")
@@ -472,6 +479,7 @@ def test_a_user_without_a_home_can_simulate(splitbrain, monkeypatch):
     assert splitbrain("heal")[0] in (0, 2)
 
 
+@pytest.mark.integration
 def test_a_store_that_was_copied_with_its_links_followed_can_be_used(splitbrain, tmp_path):
     assert splitbrain(*SIM)[0] == 0
     shutil.copytree(tmp_path / "store", tmp_path / "copy")

@@ -183,6 +183,7 @@ def check_on_raft(directory, fault):
 # -- the sample for CI
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("fault", "defect"),
     [("shutdown", "bypass"), ("wipe", "crash"), (Maintenance.name, "crash"), ("wipe", "deaf"), ("wipe", "none")],
@@ -195,6 +196,7 @@ def test_each_defect_matters_in_a_sample(tmp_path, fault, defect):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("fault", CAPABILITIES)
 def test_a_fault_passes_only_the_set_ups_in_which_no_defect_matters(tmp_path, fault):
     if (correct := play(tmp_path / "none", fault, "none")) is None:
@@ -244,6 +246,7 @@ LAYERED += [("disk", f"explore:{name}") for name in (profiles.POWER, *profiles.P
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(("layer", "nemesis"), LAYERED)
 def test_what_was_named_and_lacks_its_layer_is_refused(tmp_path, layer, nemesis):
     done = run_without(layer, tmp_path, nemesis)

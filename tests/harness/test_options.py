@@ -81,6 +81,7 @@ def test_stored_records_keep_the_order_of_their_fields():
         assert [name for name in fields if name in expected] == expected
 
 
+@pytest.mark.integration
 def test_no_class_declares_a_timeout_or_an_optional_setting_again():
     """The other options have names, such as `nodes` and `client`, that many classes use for something else."""
     declarations = [

@@ -45,6 +45,7 @@ def test_nothing_heavy_is_loaded_to_say_what_there_is(statement, tmp_path):
     assert "splitbrain" in modules
 
 
+@pytest.mark.integration
 def test_a_simulated_run_loads_nothing_that_only_real_nodes_need(tmp_path):
     modules = loaded_by(command("run", "--env", "sim", "--nodes", "3", "--time-limit", "1", "--seed", "1"), tmp_path)
     assert not modules & {"asyncio", "ssl", "email", "importlib.metadata", "importlib.resources", "zipfile"}
@@ -72,6 +73,7 @@ def test_no_module_is_loaded_under_two_names(statement, tmp_path):
     assert not [name for name in modules if name.split(".")[0] in PACKAGES]
 
 
+@pytest.mark.integration
 def test_a_check_loads_neither_cython_nor_numpy(tmp_path):
     check = """
 from splitbrain import History, Operation, Verdict, check

@@ -62,6 +62,7 @@ def checkout(tmp_path) -> Path:
     return directory
 
 
+@pytest.mark.integration
 def test_a_later_commit_has_a_greater_version(checkout):
     first = version_of_build(checkout)
     assert str(first).startswith("0.3.0.dev20261224120000+g")
@@ -69,6 +70,7 @@ def test_a_later_commit_has_a_greater_version(checkout):
     assert version_of_build(checkout) > first > Version("0.1.0")
 
 
+@pytest.mark.integration
 def test_edited_files_have_a_greater_version_than_their_commit(checkout):
     first = version_of_build(checkout)
     with (checkout / "harness" / "version.py").open("a") as file:
@@ -86,6 +88,7 @@ def test_a_shallow_clone_has_the_version_of_its_commit(checkout, tmp_path):
     assert version_of_build(tmp_path / "clone") == version_of_build(checkout)
 
 
+@pytest.mark.integration
 def test_sources_without_git_have_the_time_of_their_newest_file(checkout):
     shutil.rmtree(checkout / ".git")
     os.utime(checkout / "harness" / "version.py", (4102444800, 4102444800))

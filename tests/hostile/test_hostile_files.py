@@ -209,6 +209,7 @@ def memory(tmp_path) -> Iterator[Path]:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.timeout(3100)  # hundreds of cases each
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_no_field_of_a_file_reaches_beyond_the_store(template, memory, kind):
@@ -253,6 +254,7 @@ def problems(case: dict[str, object], answer: dict[str, object]) -> Iterator[str
 HOSTILE_TEXTS = [value for value in VALUES if isinstance(value, str) and value]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("environment", ["sim", "docker"])
 @pytest.mark.parametrize("where", [("version",), ("failure", "rule"), ("failure", "checker"), ("failure", "shape")])
 def test_what_is_exported_holds_literals_and_nothing_else(template, tmp_path, where, environment, monkeypatch):

@@ -84,6 +84,7 @@ def test_a_mismatch_is_certain_even_after_an_uncertain_attempt():
     assert (failure.value.code, failure.value.reply.value) == ("mismatch", 7)
 
 
+@pytest.mark.integration
 def test_a_refusal_after_an_uncertain_attempt_is_uncertain():
     with pytest.raises(OperationUnknownError):
         play([SESSION, LOST, *[NOT_LEADER] * 50], numbered_cas)

@@ -165,6 +165,7 @@ class TestSection52Election:
         bench = make_core(term=1, vote="n2")
         assert bench.step("n3", RequestVote(1, 0, 0)) == [("n3", VoteReply(1, False))]
 
+    @pytest.mark.integration
     def test_a_vote_is_a_promise(self, make_core):
         bench = make_core()
         bench.core.step("n2", RequestVote(1, 0, 0))

@@ -47,6 +47,7 @@ class FaultyDisk:
         return json.loads(self.setting.with_suffix(".disk.seen").read_text())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("fault", "counter", "words"),
     [
@@ -74,6 +75,7 @@ def test_a_disk_that_fails_ends_the_node_which_goes_on_when_the_disk_is_sound_ag
     assert write(alone, "after", timeout_s=DEADLINE_S) == 1
 
 
+@pytest.mark.integration
 def test_a_slow_disk_delays_what_waits_for_it_and_nothing_else(alone):
     disk = FaultyDisk(alone.directory)
     alone.start(extra=disk.option)

@@ -151,6 +151,7 @@ def test_a_paused_leader_is_replaced(servers):
     asyncio.run(use())
 
 
+@pytest.mark.integration
 def test_the_clock_file_moves_the_nodes_clock(servers, tmp_path):
     clock = tmp_path / "clock"
     servers.start("n1", extra=("--clock", str(clock)))
@@ -180,6 +181,7 @@ def test_the_clock_file_moves_the_nodes_clock(servers, tmp_path):
     eventually("no file, no fault", lambda: abs(asyncio.run(offset_s())) < 5, DEADLINE_S)
 
 
+@pytest.mark.integration
 def test_a_drift_goes_on_over_a_restart(alone):
     clock = alone.directory / "clock"
     clock.write_text(json.dumps({"rate": 3.0}))
@@ -347,6 +349,7 @@ def test_logs_stay_small_and_a_new_node_takes_the_place_of_a_damaged_one(servers
     assert write(servers, "after", timeout_s=DEADLINE_S) == 1
 
 
+@pytest.mark.integration
 def test_a_leader_that_is_stopped_hands_over_first(servers):
     servers.start()
     write(servers, "x", timeout_s=DEADLINE_S)
@@ -358,6 +361,7 @@ def test_a_leader_that_is_stopped_hands_over_first(servers):
     assert read(servers, "x") == "x"
 
 
+@pytest.mark.integration
 def test_metrics_are_served_on_the_same_port(servers):
     servers.start("n1")
 
@@ -374,6 +378,7 @@ def test_metrics_are_served_on_the_same_port(servers):
     assert "# TYPE raft_syncs_total counter" in text
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mode", ["lease", "local"])
 def test_reads_may_rest_on_a_lease_or_on_nothing(servers, mode):
     servers.start(extra=("--reads", mode))

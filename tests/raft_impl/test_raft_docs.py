@@ -33,6 +33,7 @@ def test_every_field_of_a_client_frame_is_documented(text, frame):
     assert fields in [re.findall(r'"(\w+)":', block) for block in blocks]
 
 
+@pytest.mark.integration
 def test_every_option_is_an_option_of_the_command(text):
     done = subprocess.run(
         [sys.executable, "-m", "splitbrain.raft_impl", "--help"], capture_output=True, text=True, timeout=20

@@ -82,6 +82,7 @@ def recover(cluster):
     raise AssertionError("no service after everything was healed")
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("seed", sweep(range(12), 4))
 def test_figure_3_holds_under_random_faults(make_cluster, seed, size):
@@ -96,6 +97,7 @@ def test_figure_3_holds_under_random_faults(make_cluster, seed, size):
     assert cluster.ask(leader.config.node, "read").value == "last"
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", sweep(range(12), 4))
 def test_figure_3_holds_with_snapshots_transfers_and_changes_of_membership(make_cluster, seed):
     rng = random.Random(seed)
@@ -111,6 +113,7 @@ def test_figure_3_holds_with_snapshots_transfers_and_changes_of_membership(make_
     assert {node.register.digest for node in members} == {leader.register.digest}
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", sweep(range(24), 6))
 def test_all_invariants_hold_whatever_happens_between_two_polls(make_cluster, seed, tmp_path):
     """Messages, requests, ticks and the ends of syncs share long turns. A snapshot may be written meanwhile."""
@@ -148,6 +151,7 @@ def violations(make_cluster, mutant, seeds):
     return found
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mutant", ["E8", "E11", "R2", "R3"])
 def test_the_same_schedules_catch_known_bugs(make_cluster, mutant):
     """A test of the test: rules that never fire prove nothing."""

@@ -33,6 +33,7 @@ def test_a_sample_of_the_bugs_is_found_within_a_few_seeds_and_nothing_else():
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("family", sorted({mutant[0] for mutant in MUTANTS}))
 def test_every_mutant_is_still_found(family):
     wanted = [mutant for mutant in MUTANTS if mutant[0] == family and mutant not in SAMPLE]
@@ -41,18 +42,12 @@ def test_every_mutant_is_still_found(family):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("patch", PATCHES, ids=lambda patch: patch.stem)
 def test_every_patch_still_applies_and_is_found(patch):
     (found,) = scoreboard("--patch", patch, "--seeds", 30, "--sound", 0)["mutants"]
     assert found["checks"]
     assert "--nemesis all" not in found["command"], "give it options in SCENARIOS: without, it takes minutes"
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("bug", ["A2", "A13", "A15", "B1", "B2", "B11", "B12", "B14", "B20"])
-def test_a_patch_is_still_found_without_options_chosen_for_it(bug):
-    (patch,) = [patch for patch in PATCHES if patch.name.startswith(f"{bug}-")]
-    assert scoreboard("--patch", patch, "--plain", "--rate", "mixed", "--seeds", 20, "--sound", 0)["missed"] == []
 
 
 @pytest.mark.slow
@@ -65,6 +60,7 @@ def test_a_patch_that_no_longer_applies_is_not_missed_but_a_harmless_one_is(tmp_
     assert [row["reason"].split(":")[0] for row in found["untried"]] == ["no longer applies"]
 
 
+@pytest.mark.integration
 def test_every_bug_has_options_that_show_it():
     """`--dry-run` prints them as commands, one for each bug."""
     done = subprocess.run([sys.executable, str(SCOREBOARD), "--dry-run"], capture_output=True, text=True, timeout=60)

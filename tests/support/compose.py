@@ -18,6 +18,7 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.errors import UsageError
 from support import ROOT
 from support.leftovers import on_engine, things_labelled
+from support.preloaded import run_forked
 
 SPLITBRAIN = [sys.executable, "-m", "splitbrain"]
 
@@ -59,8 +60,7 @@ def write_project(directory, services, section=None, **more):
 
 
 def run(directory, *arguments, **variables):
-    command, environment = [*SPLITBRAIN, *map(str, arguments)], {**os.environ, **variables}
-    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=600)
+    return run_forked(*arguments, cwd=directory, env={**os.environ, **variables}, timeout=600)
 
 
 def run_for_results(directory, *arguments, **variables):

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
+from support.preloaded import run_forked
+
+_why_unavailable = cache(namespaces.why_unavailable)
 
 
 def run_command(directory: Path, *arguments: object) -> subprocess.CompletedProcess[str]:
     """Run `splitbrain` in that directory. Skips the test where local nodes cannot be started."""
-    if (reason := namespaces.why_unavailable()) is not None:
+    if (reason := _why_unavailable()) is not None:
         pytest.skip(reason)
-    command = [sys.executable, "-m", "splitbrain", *map(str, arguments)]
-    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=400, check=False)
+    return run_forked(*arguments, cwd=directory)
 
 
 def run_test(directory: Path, adapter: Path | str, options: str) -> dict[str, Any]:

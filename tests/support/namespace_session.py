@@ -30,6 +30,10 @@ class Namespaced:
 
     def __init__(self, config: pytest.Config, files: Iterable[Path]) -> None:
         options = ["-m", "local", "-n0", "-p", "no:cacheprovider", f"--tb={config.option.tbstyle}"]
+        if config.getoption("--night") is not None:
+            options.append(f"--night={config.getoption('--night')}")
+        if config.getoption("--timeout") is not None:
+            options.append(f"--timeout={config.getoption('--timeout')}")
         self._output = tempfile.TemporaryFile("w+")  # noqa: SIM115 # closed by `close`
         self._process = subprocess.Popen(
             [sys.executable, "-c", _REEXECUTE, sys.executable, __file__, *options, *map(str, files)],
@@ -71,12 +75,15 @@ class _Server:
         self._requests = requests
         self._answers = answers
         self._reports: list[pytest.TestReport] = []
+        self._items: dict[str, pytest.Item] = {}
+
+    def pytest_itemcollected(self, item: pytest.Item) -> None:
+        self._items[item.nodeid] = item  # the session outside selects the tests
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
-        items = {item.nodeid: item for item in session.items}
         with suppress(EOFError):
             while True:
-                item = items[self._requests.recv()]
+                item = self._items[self._requests.recv()]
                 # The next test is unknown. So fixtures of the module stay up until a test of another module comes.
                 session._setupstate.teardown_exact(item)
                 session.config.hook.pytest_runtest_protocol(item=item, nextitem=item.parent)

@@ -1,4 +1,4 @@
-"""Sweeps over many values, of which `make test` tries the first few and `make test-nightly` the rest."""
+"""Sweeps over many values, of which CI tries the first few and `make test-nightly` the rest."""
 
 from __future__ import annotations
 

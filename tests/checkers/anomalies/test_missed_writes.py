@@ -73,6 +73,7 @@ SEEDS = sweep(range(6), few=1)
 LAGGING = [lag for lag in LAGS if lag != "none"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("model", DATA_TYPES)
 @pytest.mark.parametrize("lag", LAGGING)
@@ -80,6 +81,7 @@ def test_a_store_that_only_lags_loses_nothing(lag, model, seed):
     assert find_rules(simulate_store(seed, model, lag, None), model) == {"stale read"}
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("model", DATA_TYPES)
 @pytest.mark.parametrize("lag", LAGS)
@@ -87,6 +89,7 @@ def test_no_lag_hides_that_a_restart_loses_everything(lag, model, seed):
     assert find_rules(simulate_store(seed, model, lag, "forget"), model) & {"lost write", "lost element"}
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("lag", LAGS)
 def test_no_lag_hides_that_a_set_drops_elements(lag, seed):

@@ -242,6 +242,7 @@ def test_files_that_people_have(name: str, tmp_path: Path) -> None:
     assert (row["model"], row["guessed"]) == (model, True)
 
 
+@pytest.mark.integration
 def test_a_file_of_brackets_is_refused_without_quadratic_work(tmp_path: Path) -> None:
     """To scan all earlier lines again at each line would take far longer than the test's timeout."""
     path = tmp_path / "brackets"

@@ -122,6 +122,7 @@ def test_a_line_without_an_end_is_never_held(tmp_path: Path) -> None:
     assert peak < 8 << 20
 
 
+@pytest.mark.integration
 def test_a_bomb_is_refused_before_it_has_unpacked(tmp_path: Path) -> None:
     path = tmp_path / "bomb.gz"
     unpacked = (b" " * 999 + b"\n") * 18_000
@@ -210,6 +211,7 @@ def test_pairing_is_on_the_clock_too() -> None:
         recording.pair()
 
 
+@pytest.mark.integration
 def test_what_is_read_counts_as_memory(tmp_path: Path) -> None:
     path = tmp_path / "long.jsonl"
     path.write_text((WRITE % (1, 1)) * 20_000)

@@ -256,6 +256,7 @@ def test_a_form_may_go_over_many_lines(tmp_path: Path) -> None:
     assert len(read.result) == 5000
 
 
+@pytest.mark.integration
 def test_a_long_text_over_many_lines_is_read_once(tmp_path: Path) -> None:
     line = "x" * 1000 + '\\"\n'
     (write,) = formats.read(file(tmp_path, WRITE % (f'"{line * 20_000}"', "nil")))

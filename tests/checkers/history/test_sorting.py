@@ -167,6 +167,7 @@ def placed(history: History) -> list[tuple[object, ...]]:
     ]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", sweep(range(40), 10))
 def test_no_stamp_changes_anything(seed: int, tmp_path: Path) -> None:
     random = Random(seed)

@@ -273,6 +273,7 @@ def test_a_counter_takes_whole_numbers() -> None:
             models.counter(initial)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("amount", "total"), [(1.5, None), ("1", None), (None, 1)])
 def test_a_long_history_does_not_blame_a_read_for_a_malformed_addition(amount: object, total: int | None) -> None:
     before = [op("read", 2 * n, 2 * n + 1, result=0) for n in range(MAX_BISECTED_OPERATIONS)]

@@ -40,6 +40,7 @@ def test_results_are_the_same(all_keys, monkeypatch):
     assert verdicts == {"valid", "invalid"}
 
 
+@pytest.mark.integration
 def test_an_order_replays_by_key_only_if_that_of_each_key_does():
     answers, model = set(), models.kv()
     for seed in range(600):

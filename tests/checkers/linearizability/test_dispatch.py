@@ -28,6 +28,7 @@ def relevant(history: History, model: models.Model) -> list[Operation]:
     return [operation for operation in history if model.is_relevant(operation)]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("engine", ["auto", "search", "reference"])
 @given(RANDOMS, st.integers(1, 8), st.booleans())
 @settings(deadline=None, max_examples=250)
@@ -41,6 +42,7 @@ def test_an_engine_agrees_with_brute_force(engine: str, random: Random, size: in
         assert replay(order, operations, model) is None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", sweep([range(300), range(300, 1200)], few=1), ids=str)
 @pytest.mark.parametrize("made", [register_history, versioned_history, text_history])
 def test_what_check_says_is_true_and_proved(made: Callable[[Random, int], History], seeds: range) -> None:
@@ -102,6 +104,7 @@ def test_the_register_engine_on_many_histories() -> None:
 MODELS = ["versioned-register", "counter", "set", "queue", "stack", "mutex", "kv", "kv-unsplit"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", MODELS)
 @given(RANDOMS, st.integers(1, 6))
 @settings(deadline=None, max_examples=100)

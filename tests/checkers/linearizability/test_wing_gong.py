@@ -42,6 +42,7 @@ def test_the_sweep_is_the_transitive_reduction(random: Random, size: int) -> Non
     assert nx.utils.graphs_equal(graph, nx.transitive_reduction(closure))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["cas-register", "versioned-register"])
 @given(RANDOMS, st.integers(1, 7))
 @settings(deadline=None, max_examples=300)

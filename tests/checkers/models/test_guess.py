@@ -141,6 +141,7 @@ ADDS = "{:process 0, :type :invoke, :f :add, :value 7}\n{:process 0, :type :ok, 
 READ = "{:process 1, :type :invoke, :f :read, :value nil}\n{:process 1, :type :ok, :f :read, :value %s}\n"
 
 
+@pytest.mark.integration
 def test_the_model_is_said_and_whether_it_was_guessed(tmp_path: Path) -> None:
     path = tmp_path / "adds.edn"
     path.write_text(ADDS + READ % "[7]")

@@ -108,6 +108,7 @@ def holds(history: History, model: Model) -> bool:
     return by_subsets(history.operations, model)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", NAMES)
 def test_what_a_copy_made_is_linearizable_and_the_deep_search_finds_it(name: str) -> None:
     for history, model, _ in histories(name):

@@ -50,6 +50,7 @@ def of_a_correct_store(random: Random, size: int) -> list[Operation]:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("first", sweep(range(0, 2000, 250), few=1))
 def test_correct_stores_are_valid_and_wrong_versions_are_judged_as_by_brute_force(first: int) -> None:
     for seed in range(first, first + 250):

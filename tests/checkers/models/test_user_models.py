@@ -28,6 +28,8 @@ def in_turn(*operations: Operation) -> list[Operation]:
     return [op(one.f, one.value, one.result, 10 * place) for place, one in enumerate(operations)]
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize("first", sweep(range(0, 2400, 300), few=2))
 def test_naive_models_are_judged_as_brute_force_judges_them(first: int) -> None:
     count: Counter[str] = Counter()

@@ -29,6 +29,7 @@ def model_of(name: str) -> models.Model:
     return models.get(name, 6 if name == "bank" else None)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", SERVICES)
 def test_a_model_agrees_with_a_plain_copy_of_the_service(name: str) -> None:
     model, oracle, seen = model_of(name), plain(name), Counter[Verdict]()
@@ -46,6 +47,7 @@ def test_a_model_agrees_with_a_plain_copy_of_the_service(name: str) -> None:
     assert min(seen[Verdict.VALID], seen[Verdict.INVALID]) > ROUNDS / 30
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("name", "final"), [("set", READ), ("unordered-queue", EMPTY)])
 def test_with_a_final_read_only_that_one_has_to_be_current(name: str, final: FinalRead) -> None:
     """The oracle has neither hints nor keys: the updates and the last read must have an order."""

@@ -154,6 +154,7 @@ def test_results_that_may_be_offsets_or_echoes_are_read_both_ways(records, verdi
     assert (result.verdict, "if that is its offset" in result.reason) == (verdict, verdict == "unknown")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["ok", "info"])
 @pytest.mark.parametrize("size", [2, 3, 2000])
 def test_transactions_that_poll_one_another_in_a_cycle_are_g1c(size, kind):

@@ -29,6 +29,7 @@ def found(result):
     return result.anomaly and result.anomaly.rule, " ".join(result.isolation.strongest) or "none"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", MODELS)
 def test_verdicts_witnesses_and_cycles_agree_with_brute_force(model):
     met = {name for seed in range(300) for name in compare(seed, model)}
@@ -37,6 +38,7 @@ def test_verdicts_witnesses_and_cycles_agree_with_brute_force(model):
     assert ("G0" in met) == (model == "list-append")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", MODELS)
 def test_levels_that_are_checked_on_request_agree_with_brute_force(model):
     met = {name for seed in range(200) for name in compare_on_request(seed, model)}
@@ -136,6 +138,7 @@ def test_long_histories_of_registers_are_decided(store, level):
     replay(made, check(made, "rw-register", isolation=level).schedule, level)
 
 
+@pytest.mark.integration
 def test_registers_with_very_stale_reads_are_decided_by_trying_commits_in_real_time_order():
     operations = recorded(Random(0), "w", "stale", 2000, 50, lambda n: range(n // 25, n // 25 + 100), lag=200)
     assert check(operations, "rw-register", isolation="serializable", budget=Budget(steps=200_000)).verdict == "valid"

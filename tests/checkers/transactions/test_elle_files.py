@@ -80,6 +80,7 @@ def test_linearizability_is_refused_without_invocations(options, tmp_path):
     assert re.search("no invocations.*--isolation serializable", ended.stderr)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", ["list-append", "rw-register"])
 def test_invocations_do_not_matter_at_levels_without_real_time(model, tmp_path):
     for seed in range(15):
@@ -125,6 +126,7 @@ def test_without_processes_sessions_are_unknown(form, tmp_path):
     assert "--field process=NAME" in run(save(tmp_path, WRITE_SKEW, form, ["process"])).stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("form", ["edn", "jsonl"])
 def test_a_long_file_may_have_only_completions_without_names(form, tmp_path):
     operations = recorded(Random(0), "append", "serial", 1200, 5, lambda n: range(n // 5, n // 5 + 3))
@@ -132,6 +134,7 @@ def test_a_long_file_may_have_only_completions_without_names(form, tmp_path):
     assert codes(path, "strong-session-serializable") == [0]
 
 
+@pytest.mark.integration
 def test_registers_with_very_stale_reads_are_decided_without_invocations(tmp_path):
     operations = recorded(Random(0), "w", "stale", 2000, 50, lambda n: range(n // 25, n // 25 + 100), lag=200)
     made = formats.read(save(tmp_path, History.of_operations(operations), without=["invoke"]))
@@ -178,6 +181,7 @@ def test_registers_may_have_initial_values(lines, init, code, message, form, tmp
     assert message in ended.stdout + ended.stderr
 
 
+@pytest.mark.integration
 def test_an_initial_value_takes_the_place_of_null():
     def fill(steps):
         return steps and [(action, key, -1 if value is None else value) for action, key, value in steps]

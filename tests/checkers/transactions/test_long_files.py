@@ -50,6 +50,7 @@ def answer(history):
     return result.reason, result.isolation, result.schedule
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("asked", "answered", "is_scanned"),
     [
@@ -89,6 +90,7 @@ def test_limits_hold_for_texts_too(tmp_path):
         answer(formats.read(file_with("[" * 1500 + "]" * 1500, None, tmp_path)))
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("model", ["list-append", "rw-register"])
 @pytest.mark.usefixtures("both_kernels")
 def test_both_forms_of_the_kernels_agree_with_brute_force(model):

@@ -29,6 +29,7 @@ def outside(tmp_path):
     return tmp_path / "outside"
 
 
+@pytest.mark.integration
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=20)
 @given(st.integers(0, 1 << 32))
 def test_a_flip_changes_one_bit_and_a_truncation_loses_content_even_of_a_preallocated_file(data, seed):

@@ -83,6 +83,7 @@ def test_a_log_that_appears_later_is_followed_from_its_beginning(log):
     assert follower.wait(["ready"], 0) == {"ready": "ready"}
 
 
+@pytest.mark.integration
 def test_neither_the_marker_nor_a_cut_line_matches_a_fatal_pattern(log, tmp_path):
     patterns = ["(?i)split.?brain", "^x+a$", "^ax+$"]
     (tmp_path / KEPT_PATTERNS_FILE).write_text(json.dumps(patterns))

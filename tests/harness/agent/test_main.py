@@ -72,6 +72,7 @@ def agent(directory: Path) -> Iterator[Line]:
             line.process.kill()
 
 
+@pytest.mark.integration
 def test_a_repeated_request_does_not_start_a_command_again(tmp_path: Path) -> None:
     request = {"name": "a", "command": ["sh", "-c", "echo once >>count"], "variables": {}, "stdin": "", "timeout_s": 9}
     for _ in range(2):
@@ -124,6 +125,7 @@ def test_an_unknown_verb_is_refused(tmp_path: Path, verb: str) -> None:
         assert line.ask("kill", request="1") == {"ok": None}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("verb", "arguments", "words"),
     [
@@ -145,6 +147,7 @@ def test_an_invalid_request_is_answered_with_one_line(
         assert line.ask("kill", request="1") == {"ok": None}
 
 
+@pytest.mark.integration
 def test_the_agent_exits_at_the_end_of_its_input(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         line.ask("kill", request="1")
@@ -161,6 +164,7 @@ def test_an_agent_that_gets_no_json_exits_with_an_error(tmp_path: Path) -> None:
     assert line.process.returncode == 1
 
 
+@pytest.mark.integration
 def test_a_node_survives_its_agent_and_is_found_by_the_next(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         assert line.ask("start", command=["sleep", "60"], variables={}) == {"ok": None}
@@ -174,6 +178,7 @@ def test_a_node_survives_its_agent_and_is_found_by_the_next(tmp_path: Path) -> N
         assert line.ask("kill", request="1") == {"ok": pid}
 
 
+@pytest.mark.integration
 def test_a_kill_whose_reply_was_lost_is_told_from_a_second_one(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         line.ask("start", command=["sleep", "60"], variables={})
@@ -184,6 +189,7 @@ def test_a_kill_whose_reply_was_lost_is_told_from_a_second_one(tmp_path: Path) -
         assert line.ask("kill", request="second") == {"ok": None}
 
 
+@pytest.mark.integration
 def test_last_words_are_available_also_after_a_node_has_exited(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         assert line.ask("last_words") == {"ok": None}
@@ -193,6 +199,7 @@ def test_last_words_are_available_also_after_a_node_has_exited(tmp_path: Path) -
         assert line.ask("last_words") == {"ok": "the port is taken"}
 
 
+@pytest.mark.integration
 def test_a_slow_node_runs_normally_after_it_is_lifted(tmp_path: Path) -> None:
     with agent(tmp_path) as line:
         line.ask("start", command=[sys.executable, "-c", "while True: pass"], variables={})
@@ -214,6 +221,7 @@ def test_a_slow_node_runs_normally_after_it_is_lifted(tmp_path: Path) -> None:
         line.ask("kill", request="1")
 
 
+@pytest.mark.integration
 def test_memory_is_taken_until_it_is_released(tmp_path: Path) -> None:
     def resident_megabytes() -> int:
         seen = Process(tmp_path / "memory.pid").state()
@@ -235,6 +243,7 @@ def test_a_tenth_of_the_memory_is_left_to_others() -> None:
     assert [has_spare_memory(meminfo.format(available)) for available in (101, 100)] == [True, False]
 
 
+@pytest.mark.integration
 def test_files_are_replaced_atomically_and_read_in_chunks(tmp_path: Path) -> None:
     text = "".join(map(str, range(400_000)))
     with agent(tmp_path) as line:
@@ -365,6 +374,7 @@ def test_missing_iptables_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path:
         Filters("SB-test-n1").caught()
 
 
+@pytest.mark.integration
 def test_a_hanging_iptables_is_killed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     program = tmp_path / "iptables-save"
     program.write_text(f"#!{sys.executable}\nimport signal\nsignal.pause()\n")
@@ -392,6 +402,7 @@ def living(groups: Sequence[int]) -> list[int]:
     return [state.pid for state in found if state.group in groups and state.code not in "ZX"]
 
 
+@pytest.mark.integration
 def test_a_node_may_reserve_more_memory_than_the_run_of_a_campaign(tmp_path: Path) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_AS)
     resource.setrlimit(resource.RLIMIT_AS, (8 << 30, hard))

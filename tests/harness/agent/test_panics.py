@@ -106,6 +106,7 @@ def test_what_python_prints(program, exception):
     assert (panic and panic.message.partition(":")[0]) == exception
 
 
+@pytest.mark.integration
 def test_each_exit_has_only_the_output_of_its_own_process(tmp_path):
     tree, log = NodeTree(tmp_path), tmp_path / "node.log"
     for output in (REPORTS["go-panic"], "", "serving\n"):

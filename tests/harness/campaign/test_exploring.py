@@ -85,6 +85,7 @@ def test_a_truncation_may_be_a_compaction(point, warns):
     assert ("files" in list_warnings(False, True, [PointRow(point, 1)])) == warns
 
 
+@pytest.mark.integration
 def test_only_the_newest_failure_of_each_signature_is_run_again(tmp_path):
     plan = load_plan(None, {"axes": {"nemesis": "explore"}, "seeds": {"fresh": 1}})
     (cell,) = create_campaign(tmp_path, plan).definition().cells

@@ -53,6 +53,7 @@ def test_what_it_says_and_that_it_failed_is_said(told, rows):
     assert told("echo oh; echo no >&2; exit 3", rows("invalid")) == ["oh", "no", "exit code 3"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", ["sleep 1000", "sleep 1000 & wait"])
 def test_one_that_hangs_is_stopped_with_all_its_children(told, rows, monkeypatch, command):
     monkeypatch.setattr(hook, "_TIMEOUT_S", 0.3)

@@ -122,6 +122,7 @@ def test_a_run_that_is_killed_during_its_check_is_no_tolerated_crash(night, tmp_
     assert night("--resume", "--gate")[0] == 0, "as the message advises"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("left", ["check.state", "empty results.json"])
 def test_a_violation_without_results_is_not_repeated(splitbrain, campaign_of, left):
     run = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}") / f"000-{SEEN_BROKEN}"
@@ -134,6 +135,7 @@ def test_a_violation_without_results_is_not_repeated(splitbrain, campaign_of, le
     assert [path.name for path in run.parent.glob("0*")] == [run.name]
 
 
+@pytest.mark.integration
 def test_the_violation_is_recorded_before_the_results_are_saved(splitbrain, tmp_path, monkeypatch):
     def interrupted(*arguments):
         raise KeyboardInterrupt
@@ -252,6 +254,7 @@ def test_a_killed_merge_leaves_no_campaign_and_its_copies_are_removed_later(spli
     assert not draft.exists()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("gap", ["a shard is missing", "a shard was killed", "an earlier version broke off"])
 def test_the_gaps_of_a_merged_campaign_are_not_filled_by_new_runs(splitbrain, shards, gap):
     if gap == "a shard was killed":

@@ -127,6 +127,7 @@ def test_the_action_saves_its_wheel_where_it_restores_it_and_before_the_campaign
     assert steps.index(built) < steps.index(saved) < steps.index(campaign)
 
 
+@pytest.mark.integration
 def test_the_key_of_the_cached_wheel_changes_with_the_sources_only(tmp_path):
     (script,) = (step["run"] for step in yaml(ACTION)["runs"]["steps"] if step.get("id") == "sources")
     for name in ("checkers/__pycache__", "docker", "harness", "raft_impl", "scripts", "src", "docs"):
@@ -202,6 +203,7 @@ def here(line, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("script", sweep(commands(), few=1))
 def test_every_script_ends_as_its_own_campaign_does(script, tmp_path):
     """Each night follows another: a good one must not pass in place of one that fails, or that cannot start."""

@@ -59,6 +59,7 @@ def test_it_ends_with_one_object_that_says_everything(splitbrain, tmp_path):
     assert json.loads(Path(found["campaign"], "summary.json").read_text()) == found
 
 
+@pytest.mark.integration
 def test_a_failure_is_one_row_with_everything_kept_and_the_command_is_called_once(splitbrain, tmp_path):
     hook = 'echo "$SPLITBRAIN_SEED $SPLITBRAIN_VERDICT $SPLITBRAIN_SIGNATURE $SPLITBRAIN_ARTEFACT" >> told; exit 7'
     code, out, err = splitbrain("campaign", *BROKEN_TWICE, "--on-failure", hook)
@@ -121,6 +122,7 @@ def test_a_budget_of_runs_ends_it_early_with_every_cell_covered(splitbrain):
     assert "97 of 100 planned runs were not made" in out.splitlines()[-1]
 
 
+@pytest.mark.integration
 def test_a_budget_of_time_ends_it(splitbrain):
     code, out, err = splitbrain("campaign", *SHORT, "--seeds", "1..1000", "--wall", "1", "--json")
     assert code == 0
@@ -155,6 +157,7 @@ def test_the_schema_of_a_plan_is_a_schema(splitbrain):
     jsonschema.Draft202012Validator.check_schema(json.loads(out))
 
 
+@pytest.mark.integration
 def test_a_plan_in_a_file_is_what_its_options_would_be(splitbrain, tmp_path, campaign_of):
     campaign = campaign_of(*SHORT, "--seeds", "1")
     (tmp_path / "night.toml").write_text(
@@ -305,6 +308,7 @@ def test_shards_merged_are_the_whole_in_one_step_or_in_two(splitbrain, tmp_path)
     assert (code, places(summary(again))) == (0, places(summary(out)))
 
 
+@pytest.mark.integration
 def test_what_does_not_belong_together_is_not_merged(splitbrain, campaign_of):
     one = campaign_of(*SHORT, "--seeds", "1")
     other = summary(splitbrain("campaign", *SHORT, "--seeds", "2", "--run-wall", "0.01", "--json")[1])
@@ -375,6 +379,7 @@ def test_a_campaign_that_cannot_be_read_is_one_line(splitbrain, tmp_path):
     assert (code, out, err.count("\n")) == (254, "", 1)
 
 
+@pytest.mark.integration
 def test_the_command_line_does_not_load_what_only_campaigns_need():
     program = "import sys, splitbrain.harness.cli; print(' '.join(sys.modules))"
     done = subprocess.run([os.sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)

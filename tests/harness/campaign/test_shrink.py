@@ -55,6 +55,7 @@ def test_the_first_run_of_a_kind_is_shrunk_and_shown_everywhere(splitbrain, monk
     assert splitbrain("gate", campaign)[0] == 1
 
 
+@pytest.mark.integration
 def test_nothing_is_shrunk_without_a_budget_or_if_it_is_accepted(splitbrain):
     assert splitbrain("campaign", *FAILING, "--shrink-budget", 0, "--gate", "--write-baseline", "known.json")[0] == 1
     _, out, _ = splitbrain("campaign", "--resume", "--shrink-budget", 9, "--gate", "--baseline", "known.json")

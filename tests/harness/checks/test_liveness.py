@@ -72,6 +72,7 @@ def test_a_node_that_others_have_ended_is_not_blamed(ending):
     assert results.verdict == results.checks["exits"].verdict == "unknown"
 
 
+@pytest.mark.integration
 def test_a_crash_counts_although_the_node_was_restarted(monkeypatch):
     tick = Node.tick
 
@@ -115,6 +116,7 @@ def test_five_seconds_of_failures_without_a_fault_are_a_stall(steps, verdict):
     assert judged(steps).checks["recovery"].verdict == "valid"
 
 
+@pytest.mark.integration
 def test_a_cluster_that_only_serves_reads_has_not_recovered(monkeypatch):
     propose = RaftCore.propose
     monkeypatch.setattr(RaftCore, "propose", lambda core, data: propose(core, data) if core.commit < 30 else None)
@@ -139,11 +141,13 @@ def test_the_bank_finds_a_transaction_that_fails_halfway(monkeypatch):
     assert simulate(**options).results.checks["linearizable"].verdict == "invalid"
 
 
+@pytest.mark.integration
 def test_a_change_of_membership_is_not_over_while_there_are_learners():
     nemesis = "membership:interval=1,partition:interval=1,kill:leader:lasting"
     assert simulate(nodes=3, rate=40, time_limit=20, seed=27, nemesis=nemesis).verdict != "invalid"
 
 
+@pytest.mark.integration
 def test_a_cluster_is_not_blamed_if_a_lasting_fault_kills_one_of_its_two_remaining_members():
     nemesis = "membership:interval=3,partition:interval=3,packets,kill:leader:lasting"
     run = simulate(nodes=3, rate=10, time_limit=10, seed=8, nemesis=nemesis)
@@ -159,6 +163,7 @@ def test_all_faults_leave_a_stuck_leader_alone_until_it_is_noticed(monkeypatch):
     assert verdicts.count("invalid") >= 6
 
 
+@pytest.mark.integration
 def test_a_leader_that_would_send_empty_requests_until_memory_runs_out_crashes(monkeypatch):
     monkeypatch.setattr(Log, "batch", lambda log, first, last, _: (log.between(first, min(last, 20)), 0))
     assert "sent again without end" in simulate(**SHORT).results.checks["exits"].reason

@@ -114,6 +114,7 @@ def test_an_exit_or_a_malformed_reply_is_indeterminate_and_the_process_is_replac
     assert pool.last_failure is not None
 
 
+@pytest.mark.integration
 def test_a_process_that_misses_the_timeout_is_killed_with_its_children(tmp_path):
     async def scenario(client, pool):
         outcome = await attempt(client, "os.fork(); signal.pause()")
@@ -143,6 +144,7 @@ def test_a_process_is_told_where_to_connect():
     assert variables.items() >= {**expected, "TIMEOUT_MS": "60000"}.items()
 
 
+@pytest.mark.integration
 def test_other_output_goes_to_a_bounded_log(tmp_path):
     code = "print('first'); [print('x' * 999_999) for _ in range(9)]; print('last'); reply()"
     with_pool(lambda client, pool: client.call("do", code))[1].save_logs(tmp_path)
@@ -265,6 +267,7 @@ def define_with_client(tmp_path, prelude, **options):
     return define(options, 1, say=notices.append), notices
 
 
+@pytest.mark.integration
 def test_a_client_has_the_whole_startup_timeout_to_offer_its_operations(tmp_path, monkeypatch):
     monkeypatch.setattr(client_probe, "_GRACE_S", 0.05)
     test, notices = define_with_client(tmp_path, "import time; time.sleep(0.3)")
@@ -279,6 +282,7 @@ def test_a_client_may_connect_before_it_offers_its_operations(tmp_path):
     assert (test.workload, notices) == ("set", [])
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(30)
 @pytest.mark.parametrize(
     ("prelude", "timeout_s"), [("signal.pause()", 0.2), ("os._exit(1)", 600), (f"{CONNECT}; node.recv(1)", 600)]
@@ -387,6 +391,7 @@ for request in map(json.loads, sys.stdin):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_every_workload_runs_through_a_process(tmp_path, workload):
     (tmp_path / "client.py").write_text(EVERY_OPERATION)

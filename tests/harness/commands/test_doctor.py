@@ -18,6 +18,7 @@ def no_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     doctor._require_engine.cache_clear()
 
 
+@pytest.mark.integration
 def test_with_json_nothing_else_is_printed(no_engine: None, capsys: pytest.CaptureFixture[str]) -> None:
     doctor_command(as_json=True)
     said = json.loads(capsys.readouterr().out)
@@ -27,6 +28,7 @@ def test_with_json_nothing_else_is_printed(no_engine: None, capsys: pytest.Captu
     assert all(check["present"] != bool(check["remedy"]) for check in said["checks"])
 
 
+@pytest.mark.integration
 def test_missing_programs_are_listed_with_a_remedy(no_engine: None, capsys: pytest.CaptureFixture[str]) -> None:
     doctor_command()
     said = capsys.readouterr().out
@@ -65,6 +67,7 @@ def test_it_says_why_programs_cannot_be_simulated(monkeypatch, target, replaceme
     assert remedy in diagnosis.remedy
 
 
+@pytest.mark.integration
 def test_what_works_comes_first(no_engine: None, capsys: pytest.CaptureFixture[str]) -> None:
     doctor_command()
     answers = re.findall(r"(?m)^(?:[\w, ]+: )?(yes|no)\b", output := capsys.readouterr().out)

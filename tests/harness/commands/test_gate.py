@@ -9,6 +9,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from support.campaigns import SHORT, summary
 
 
+@pytest.mark.integration
 def test_its_exit_code_is_the_decision_on_the_campaign_that_it_ran(splitbrain, tmp_path):
     words = ("campaign", *SHORT, "--seeds", "1", "--gate", "--report", "junit", "--to", "report")
     code, out, _ = splitbrain(*words)

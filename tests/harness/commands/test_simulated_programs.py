@@ -255,6 +255,7 @@ def test_a_scenario_waits_for_a_log_line_and_a_run_fails_fast():
     assert (run.verdict, run.results.ended_early < 10) == ("invalid", True)
 
 
+@pytest.mark.integration
 def test_schedules_have_only_faults_that_the_system_allows(splitbrain):
     schedules = strategies.schedules(["packets", "disk", "compact"], seconds=4, most=1, system=write_adapter())
     assert find(schedules, lambda schedule: any(window.fault == "compact" for window in schedule))

@@ -161,6 +161,7 @@ def test_an_adapter_has_the_faults_of_an_image_and_its_own(example, layer):
     assert {results["checks"][name]["verdict"] for name in ("recovery", "exits", "has-journal")} == {"valid"}
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=["term", "kill"])
 @pytest.mark.parametrize("moment", ["_kv2$", "-program$", "history"], ids=["volume", "container", "workload"])
 def test_nothing_is_left_after_a_signal(example, number, moment):

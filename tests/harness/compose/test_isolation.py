@@ -46,6 +46,7 @@ def team(tmp_path):
     return tmp_path
 
 
+@pytest.mark.integration
 @settings(derandomize=True, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.data())
 def test_nothing_of_the_team_is_writable_or_created(team, data):

@@ -60,6 +60,7 @@ def load(directory, services=None, **section):
     return SYSTEMS.find(str(write_project(directory, SERVICES | (services or {}), SECTION | section)))
 
 
+@pytest.mark.integration
 def test_the_section_sets_the_attributes_of_an_adapter(tmp_path):
     section = {"port": "${KV_PORT:-7001}", "client": "./client --name 'a b'", "operation_timeout_s": 3}
     system = load(tmp_path, **section, fatal_log_patterns=["oops$$"], isolation="serializable", election="won")
@@ -72,6 +73,7 @@ def test_the_section_sets_the_attributes_of_an_adapter(tmp_path):
     assert find_client_command(system) == ClientCommand(("./client", "--name", "a b"), str(tmp_path))
 
 
+@pytest.mark.integration
 def test_an_adapter_overrides_the_section(tmp_path):
     write_project(tmp_path, SERVICES, SECTION)
     body = "compose, port = 'compose.yml', 1\n    def client(self, node, nodes): ..."
@@ -80,17 +82,20 @@ def test_an_adapter_overrides_the_section(tmp_path):
     assert (system.list_fixed_nodes(), system.port, find_client_command(system)) == ((*SERVICES,), 1, None)
 
 
+@pytest.mark.integration
 def test_a_subclass_with_another_file_has_the_section_of_that(tmp_path, file):
     other = write_project(tmp_path, SERVICES, SECTION | {"nodes": ["kv2"]})
     assert type("Other", (SYSTEMS.find(file),), {"compose": other}).list_fixed_nodes() == ("kv2",)
 
 
+@pytest.mark.integration
 def test_of_inactive_profiles_only_the_named_services_run(tmp_path):
     services = {name: {"image": "kv", "profiles": [name]} for name in ("tools", "debug")}
     system = load(tmp_path, services, client={"service": "tools", "command": "client"})
     assert system.project.services.keys() == {*SERVICES, "tools"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("section", "named"),
     [
@@ -126,6 +131,7 @@ def test_a_file_that_describes_no_test_is_bad_input(tmp_path, text):
         SYSTEMS.find(str(tmp_path / "compose.yml"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("service", "settings"),
     [
@@ -179,6 +185,7 @@ def test_a_record_cannot_supply_the_file(file):
         with_code(test)
 
 
+@pytest.mark.integration
 def test_the_version_changes_with_the_variables_of_the_file(tmp_path, monkeypatch):
     load(tmp_path, {"helper": {"image": "kv:${TAG:-1}", "command": "echo $$OTHER"}})
     name = str(tmp_path / "compose.yml")
@@ -191,6 +198,7 @@ def test_the_version_changes_with_the_variables_of_the_file(tmp_path, monkeypatc
     assert version() == version(OTHER="1") != version(TAG="2")
 
 
+@pytest.mark.integration
 def test_init_takes_a_primary_for_a_node_and_an_init_container_for_none(tmp_path):
     node = {
         "image": "kv",
@@ -207,6 +215,7 @@ def named(stem, count=3, **settings):
     return {f"{stem}{number}": {"image": "all", **settings} for number in range(1, count + 1)}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("services", "nodes", "port", "candidates"),
     [
@@ -236,6 +245,7 @@ def test_init_proposes_servers_and_lists_the_other_candidates(tmp_path, services
     assert candidates in text
 
 
+@pytest.mark.integration
 def test_the_profiles_of_the_nodes_are_active_except_for_refused_helpers(tmp_path, capsys):
     services = {name: {"image": "kv", "profiles": ["cluster"]} for name in ("kv1", "form", "spy")}
     services["spy"]["pid"] = "host"
@@ -243,12 +253,14 @@ def test_the_profiles_of_the_nodes_are_active_except_for_refused_helpers(tmp_pat
     assert " spy " in capsys.readouterr().err
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("copied", "is_named"), [("./seed", False), ("sed", True)])
 def test_a_copied_directory_that_nothing_mounts_is_named(tmp_path, capsys, copied, is_named):
     load(tmp_path, {"kv1": {"image": "kv", "volumes": ["./seed:/data"]}}, copied=[copied])
     assert (copied in capsys.readouterr().err) == is_named
 
 
+@pytest.mark.integration
 def test_a_job_depends_on_a_node_and_is_no_server(tmp_path):
     signs = {"ports": [1], "expose": [1], "restart": "always", "healthcheck": {"test": "true"}, "depends_on": []}
     helper = {"image": "kv", "depends_on": ["kv1"]}
@@ -257,6 +269,7 @@ def test_a_job_depends_on_a_node_and_is_no_server(tmp_path):
     assert list_jobs(load(tmp_path, services, client={"service": "tools", "command": "c"})) == ["form", "seed"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("given", "variables", "is_named"),
     [
@@ -273,6 +286,7 @@ def test_an_override_file_is_named_if_compose_would_merge_it(tmp_path, monkeypat
     assert ("--compose compose.override.yml" in capsys.readouterr().err) == is_named
 
 
+@pytest.mark.integration
 def test_merged_files_are_one_system_everywhere(tmp_path, monkeypatch):
     monkeypatch.chdir(write_project(tmp_path, SERVICES, SECTION).parent)
     for name in "ab":
@@ -284,6 +298,7 @@ def test_merged_files_are_one_system_everywhere(tmp_path, monkeypatch):
     assert [f"compose.yml:{name}.yml" in done.stdout for name in "ab"] == [True, True], done.stderr
 
 
+@pytest.mark.integration
 def test_nodes_scales_the_one_service_with_replicas(tmp_path):
     file = str(
         write_project(
@@ -301,6 +316,7 @@ def test_nodes_scales_the_one_service_with_replicas(tmp_path):
         assert [resolve_defaults(cell, plan, "docker").nodes for cell in expand_cells(plan)] == [count]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("settings", [{"privileged": True}, {"volumes": ["./run:/run:ro"]}])
 def test_a_risky_service_runs_with_a_warning(tmp_path, monkeypatch, capsys, settings):
     (tmp_path / "run/engine").mkdir(parents=True)
@@ -311,6 +327,7 @@ def test_a_risky_service_runs_with_a_warning(tmp_path, monkeypatch, capsys, sett
     assert " risky " in capsys.readouterr().err
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("service", "settings", "is_refused"),
     [
@@ -327,6 +344,7 @@ def test_nodes_that_meet_at_published_ports_are_refused(tmp_path, service, setti
         assert service in load(tmp_path, {service: SERVICES["kv1"] | {"ports": []} | settings}).project.services
 
 
+@pytest.mark.integration
 def test_compose_reads_back_the_model(tmp_path):
     (tmp_path / "key").touch()
     limits = {"ulimits": {"core": 0, "nofile": {"soft": 0, "hard": 9}}, "memswap_limit": -1}
@@ -338,6 +356,7 @@ def test_compose_reads_back_the_model(tmp_path):
         assert model["services"]["kv"]["ulimits"]["core"] == {"soft": 0, "hard": 0}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("dockerfile", "count"),
     [
@@ -363,6 +382,7 @@ def test_the_catalogue_knows_which_file_and_client_a_run_tested(file):
     assert (cell.system, cell.client) == (file, "true 'a b'")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("system", ["gone.yml", "gone.py"])
 def test_a_history_is_exported_without_the_file_that_its_record_names(tmp_path, file, system):
     test = msgspec.structs.replace(define(Options(system=file, env="docker", nemesis="none"), 1), system=system)

@@ -158,7 +158,10 @@ def scratch_image(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.fixture(
     scope="module",
-    params=[pytest.param("namespaces", marks=pytest.mark.local), pytest.param("containers", marks=pytest.mark.docker)],
+    params=[
+        pytest.param("namespaces", marks=pytest.mark.local),
+        pytest.param("containers", marks=[pytest.mark.docker, pytest.mark.rotated]),
+    ],
 )
 def machines(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[Node, Machine]]:
     """Two machines with ssh servers."""

@@ -38,6 +38,7 @@ def files_of(run: dict) -> list[bytes]:
     return [file.read_bytes() for file in files]
 
 
+@pytest.mark.integration
 def test_a_seed_makes_one_digest_whatever_the_hash_seed_and_another_seed_another(tmp_path):
     first, again, other = (run_of(tmp_path, seed, hash_seed) for seed, hash_seed in ((5, 1), (5, 2), (6, 1)))
     assert first["digest"] == again["digest"] != other["digest"]

@@ -115,6 +115,7 @@ def test_a_clock_fault_on_a_clockless_program_is_skipped_unless_it_is_named(run_
     assert ("clock" in results["skipped"]) == (not objections)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("nemesis", "objections"), [("explore:mix", {}), ("clock", {"nemesis": "unknown"})])
 def test_a_simulated_program_that_reads_a_clock_only_at_its_start_is_clockless(run, nemesis, objections):
     results = run("Plain", nodes=1, nemesis=nemesis, interval=3, time_limit=12, rate=10)

@@ -13,6 +13,7 @@ def run(**options):
     return simulate(**{"system": relay_store.__file__, "seed": 1, "nodes": 3, "rate": 30, "time_limit": 1, **options})
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("removed", "linger", "verdict"),
     [("read-cache", "2s", "invalid"), ("read-cache", "0", "valid"), ("refuse", "2s", "valid")],
@@ -22,22 +23,26 @@ def test_the_clients_of_a_removed_member_keep_asking_it(removed, linger, verdict
     assert run(scenario=steps, tuning=f"removed={removed}").verdict == verdict
 
 
+@pytest.mark.integration
 def test_some_removed_members_linger_by_default():
     done = run(scenario=["start membership:add on n3", "stop membership"], time_limit=15, rate=10)
     done.assert_valid()
     assert {"left running" in row.resolved for row in done.results.faults} == {True, False}
 
 
+@pytest.mark.integration
 def test_the_simulated_raft_keeps_the_run_of_each_seed():
     done = simulate(seed=1, nodes=3, rate=10, time_limit=10, nemesis="membership:remove:interval=1")
     assert {"left running" in row.resolved for row in done.results.faults} == {False}
 
 
+@pytest.mark.integration
 def test_an_episode_begins_after_an_update_however_late_that_is():
     done = run(nemesis="explore:elections,-kill", tuning="writes=late", rate=10, recovery_timeout=20)
     assert done.results.faults[0].begin > 14
 
 
+@pytest.mark.integration
 def test_a_cluster_that_stops_accepting_updates_does_not_pass():
     done = run(nemesis="explore:elections,-kill", tuning="writes=early", rate=10, time_limit=60)
     assert (done.verdict, bool(done.results.faults)) == ("unknown", True)

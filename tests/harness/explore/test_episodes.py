@@ -17,6 +17,7 @@ from splitbrain.harness.nemesis.scenario import Start, find_role_problems, list_
 FAULTS = ("partition", "pause", "kill", "restart", "disk")
 
 
+@pytest.mark.integration
 @given(
     profile=st.sampled_from(sorted(profiles.PROFILES.keys() - {"load", "mix"})),
     nodes=st.integers(1, 7),
@@ -76,6 +77,7 @@ def test_a_scenario_can_wait_for_a_leader_and_has_several_rounds():
     assert (pause.nodes != kill.nodes, set(kill.nodes) <= set(kill.effect.leaders[0])) == (True, True)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("wait", ["a new leader", "an update"])
 def test_a_wait_for_the_cluster_is_bounded(wait):
     run = simulate(seed=1, nodes=3, scenario=["start kill on leader, follower1", f"wait up to 2s for {wait}"])

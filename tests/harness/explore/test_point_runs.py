@@ -44,6 +44,7 @@ def list_hits(results):
     return [row["point"] for row in results["points"] if row["hit"]]
 
 
+@pytest.mark.integration
 def test_a_scenario_crashes_a_node_at_a_point_and_the_failure_names_it(run):
     results = run("unlink", ["wait 500ms", "wait up to 20s for any to reach /unlink log/", "start kill on source"], 60)
     assert (results["verdict"], UNLINKED in results["reason"]) == ("invalid", True)
@@ -134,12 +135,14 @@ def test_a_point_whose_context_is_gone_is_tried_in_any_with_a_warning(run, wait)
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(1, 8))
 def test_the_correct_store_is_valid_in_every_profile(run, seed):
     results = run("none", "explore", 6, seed)
     assert results["verdict"] == "valid", results["reason"]
 
 
+@pytest.mark.integration
 def test_a_file_that_the_first_start_never_synced_is_lost_and_named(run, splitbrain):
     results = run("unsynced", "explore:points-first-start")
     (loss,) = results["faults"][0]["evidence"]["lost"].values()
@@ -159,6 +162,7 @@ def test_elsewhere_the_files_of_the_first_start_are_durable(run, faults):
     assert run("unsynced", faults)["verdict"] == "valid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("bug", "point", "fault", "counter"),
     [
@@ -212,6 +216,7 @@ def test_a_system_without_points_gets_random_faults_instead(run):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(("bug", "profile"), [("epoch", "service"), ("identity", "first-start")])
 def test_a_failure_replays_shrinks_to_one_episode_and_fails_as_a_test(run, splitbrain, tmp_path, bug, profile):
     found = run(bug, f"explore:points-{profile}", 60)

@@ -67,6 +67,7 @@ def test_an_excluded_fault_is_in_no_profile(fault):
     assert not any(fault in test.select_layers(test.new_system()) for test in tests)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", ["disk", "pause", "kill", "partition", "packets"])
 def test_an_excluded_fault_comes_back_neither_in_events_nor_as_a_lasting_fault(fault):
     tests = [explore(seed, f"explore:mix,-{fault}", system="raft", env="sim") for seed in range(100)]
@@ -99,6 +100,7 @@ def test_stress_settings_and_the_defaults_are_both_drawn_and_the_user_wins():
     assert {test.settings()["snapshots"] for test in tests} == {"rare"}
 
 
+@pytest.mark.integration
 def test_every_sweep_has_the_stress_settings_unless_the_user_says_otherwise():
     for tuning, expected in ((None, "frequent"), ("snapshots=rare", "rare")):
         tests = [explore(seed, "explore:points", tuning=tuning) for seed in range(30)]
@@ -113,12 +115,14 @@ def test_a_rotation_begins_with_crashes_and_shortens_only_the_profiles_that_were
     assert explore(nemesis="explore:load", time_limit=30.0).time_limit_s == 30
 
 
+@pytest.mark.integration
 def test_nested_varies_the_number_of_clients_unless_the_user_gave_it():
     loads = {(test.concurrency, test.rate) for seed in range(30) for test in [explore(seed, "explore:nested")]}
     assert loads == {(6, 200), (20, 667), (40, 1333)}
     assert {explore(seed, "explore:nested", concurrency=4).concurrency for seed in range(10)} == {4}
 
 
+@pytest.mark.integration
 def test_nested_holds_a_node_for_seconds_after_the_restart_of_another():
     run = simulate(seed=1, nemesis="explore:nested", time_limit=40, rate=10, concurrency=3, nodes=3)
     run.assert_valid()
@@ -127,6 +131,7 @@ def test_nested_holds_a_node_for_seconds_after_the_restart_of_another():
     assert min(margins) < 1 < 3 < max(margins)
 
 
+@pytest.mark.integration
 def test_a_test_of_an_earlier_release_keeps_its_episodes(tmp_path):
     test = explore(nemesis="explore:nested", system="raft", env="sim", time_limit=10.0, rate=10.0)
     for revision, first_step in ((2, "wait up to 60s for an update"), (msgspec.UNSET, "wait 500ms")):
@@ -204,6 +209,7 @@ def test_the_simulator_refuses_what_needs_the_disk_layer(options):
         simulate(seed=1, **options)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("profile", ["elections", "power", "nested", "mix"])
 def test_a_correct_raft_is_valid_and_the_seed_repeats_the_run(profile):
     run, again = (simulate(seed=3, nemesis=f"explore:{profile}", time_limit=5, rate=30, nodes=3) for _ in range(2))
@@ -216,11 +222,13 @@ def test_elections_change_the_leader_several_times_in_a_round():
     assert (len(run.results.rounds), run.results.failovers >= 3) == (1, True)
 
 
+@pytest.mark.integration
 def test_elections_find_a_leader_that_reads_while_it_is_cut_off():
     assert simulate(seed=1, nemesis="explore:elections", mutant="Q1", nodes=3).verdict == "invalid"
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("workload", ["cas-register", "queue", "set"])
 def test_the_load_of_every_workload_can_be_checked(workload):
     run = simulate(seed=1, nemesis="explore:load", workload=workload, time_limit=30)
@@ -243,6 +251,7 @@ def test_a_simulated_failure_replays_shrinks_and_is_exported(tmp_path, profile, 
         splitbrain(f"export {name} --pytest test_{name}.py", 0)
 
 
+@pytest.mark.integration
 def test_an_export_does_not_import_the_adapter_that_a_record_names(tmp_path):
     test = msgspec.structs.replace(explore(system="raft", env="sim"), system="evil.py")
     save(tmp_path / "artefact.json", build_artefact(test, None, ()))

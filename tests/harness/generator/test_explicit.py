@@ -38,6 +38,7 @@ def test_a_busy_client_delays_only_itself_and_the_time_limit_drops_nothing():
     assert second[0] > 2000 * MS
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", Raft.workloads)
 def test_the_operations_of_a_run_repeat_it(workload):
     def seen(run):

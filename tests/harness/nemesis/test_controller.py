@@ -378,6 +378,7 @@ def test_only_a_fault_of_the_leader_waits_for_an_election_and_not_for_ever(world
     assert 2 <= waited_s < 5 if fault.wants_leader else waited_s < 2
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("name", "kind"), [(f.name, k) for f in FAULTS.values() for k in f.choices.get("kind", ("",))])
 def test_every_fault_of_the_simulator_is_applied_proved_and_undone(world, name, kind):
     """On a cluster that is at work."""

@@ -115,6 +115,7 @@ def test_a_fault_that_is_not_resolved_is_resolved_anew(simulated):
     assert row.effect.leaders[0] == row.nodes
 
 
+@pytest.mark.integration
 def test_random_choices_can_be_fixed_whatever_faults_came_before(simulated):
     last = window("pause", 3, 4, target="one", draw=5)
     before = [(), (window("kill", 1, 2),), (window("kill", 0.5, 1), window("partition", 1, 2, shape="one"))]
@@ -137,6 +138,7 @@ def test_a_schedule_may_be_empty(simulated):
     assert schedule_from_history(events) == ()
 
 
+@pytest.mark.integration
 def test_a_scheduled_run_repeats(simulated):
     test = with_schedule(definition(), (window("kill", 1, 3, target="leader"), window("pause", 2, 2.5)))
     assert simulated(test)[0].digest == simulated(test)[0].digest

@@ -38,6 +38,7 @@ def judged(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", sweep(range(4), 1))
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_in_a_short_run_every_kind_of_fault_comes_and_is_felt(judged, nodes, seed):
@@ -45,6 +46,8 @@ def test_in_a_short_run_every_kind_of_fault_comes_and_is_felt(judged, nodes, see
     assert results.verdict == Verdict.VALID, results.reason
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", sweep(range(10), 2))
 @pytest.mark.parametrize("nodes", [3, 5, 7])
 def test_faults_are_felt_by_few_clients_too(judged, nodes, seed):
@@ -53,6 +56,7 @@ def test_faults_are_felt_by_few_clients_too(judged, nodes, seed):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("nodes", "seed", "rate"),
     [(3, 12, 20.0), (3, 21, 20.0), (5, 7, 20.0), (5, 12, 200.0), (5, 27, 20.0), (5, 28, 20.0), (7, 13, 20.0)],
@@ -64,6 +68,7 @@ def test_faults_are_felt_in_runs_of_a_minute(judged, nodes, seed, rate):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(("nodes", "seed"), [(3, 0), (3, 2), (3, 4), (3, 5), (5, 3), (7, 0), (7, 3), (7, 4)])
 def test_faults_are_felt_that_follow_each_other_closely(judged, nodes, seed):
     """Chosen likewise."""

@@ -53,6 +53,7 @@ def test_every_shape_names_only_nodes_drops_nobody_from_himself_and_has_no_empty
         assert {destination, *sources} <= set(nodes)
 
 
+@pytest.mark.integration
 @given(st.sampled_from(sorted(SHAPES)), situations())
 @settings(max_examples=200, deadline=None)
 def test_every_shape_cuts_something_wherever_it_can(shape, situation):

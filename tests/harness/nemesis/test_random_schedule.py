@@ -190,6 +190,7 @@ def test_a_fault_that_is_never_proved_ends_when_patience_is_over(simulate):
     assert all(window_s * 0.5 + MAX_EXTENSION_S <= took <= window_s * 1.5 + MAX_EXTENSION_S + 1 for took in lasted)
 
 
+@pytest.mark.integration
 def test_a_fault_that_was_proved_at_once_lasts_as_long_as_ever(simulate):
     plain = simulate(TimeLimit(300, nemesis(fault_generator(recurring()))))
     seen = simulate(TimeLimit(300, nemesis(fault_generator(recurring()))), end=Unproved([]))

@@ -20,11 +20,14 @@ def assert_repeated(seed, nemesis, seconds):
     assert again.results.digest == first.results.digest
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", sweep(range(30), 2))
 def test_with_all_faults(seed):
     assert_repeated(seed, "all", 8)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "nemesis",
     ["transfer:interval=1,partition", "membership,partition,kill:leader", "partition,kill:leader:lasting", "events"],

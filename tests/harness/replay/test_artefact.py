@@ -73,6 +73,7 @@ def test_only_a_run_that_failed_leaves_an_artefact(runs):
     assert not (runs["sound"] / "artefact.json").exists()
 
 
+@pytest.mark.integration
 def test_an_artefact_has_what_the_run_directory_has(runs):
     artefact = read_artefact(runs["failed"] / "artefact.json")
     assert artefact.definition == msgspec.json.decode((runs["failed"] / "test.json").read_bytes(), type=Test)
@@ -156,6 +157,7 @@ def test_a_run_that_did_not_fail_does_not_fail_again(replay, runs):
     assert out.splitlines()[-1].startswith("valid: ")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("version", "code", "last"),
     [
@@ -177,6 +179,7 @@ def test_where_a_run_is_not_repeated_only_another_version_explains_it(replay, fa
     assert re.fullmatch(last, out.splitlines()[-1])
 
 
+@pytest.mark.integration
 def test_where_only_the_nodes_differ_their_traces_are_compared(replay, failed):
     change(failed / "artefact.json", digest="0" * 32)
     trace = failed / "n2" / "trace.jsonl"
@@ -187,6 +190,7 @@ def test_where_only_the_nodes_differ_their_traces_are_compared(replay, failed):
     assert (difference["file"], difference["recorded"], difference["replayed"]) == ("n2/trace.jsonl", "{}", None)
 
 
+@pytest.mark.integration
 def test_without_the_recorded_history_it_says_that_it_cannot_tell_where(replay, failed, tmp_path):
     change(failed / "artefact.json", digest="0" * 32)
     alone = shutil.copy(failed / "artefact.json", tmp_path / "alone.json")
@@ -342,6 +346,7 @@ def test_what_git_bisect_is_told(outcome, found, code):
     assert bisect_code(STALE, [outcome(one) for one in found]) == code
 
 
+@pytest.mark.integration
 def test_bisection_wants_no_equal_digest(replay, failed):
     change(failed / "artefact.json", digest="0" * 32, version="0.0.9")
     code, out, _ = replay(failed, "--bisect")

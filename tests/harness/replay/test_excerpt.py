@@ -62,6 +62,7 @@ def test_the_short_timeline_has_the_elections_of_real_nodes(run):
     assert [(entry.node, entry.time_s) for entry in timeline(run) if entry.kind == "node"] == [("n1", 0), ("n2", 3)]
 
 
+@pytest.mark.integration
 def test_a_rare_warning_stands_out_of_many_lines_and_the_rest_is_counted(run):
     kinds = [f"WARN cannot reach {'x' * (number % 40)} {number}" for number in range(50_000)]
     write_log(run, "n2", [(4 + number / 50_000, text) for number, text in enumerate(kinds)])
@@ -88,6 +89,7 @@ def test_a_record_cannot_name_a_file_outside_its_node(run):
     assert "verdict" not in str(list(merge_timeline(run)))
 
 
+@pytest.mark.integration
 def test_the_command_prints_the_lines_of_real_nodes_between_their_starts_and_exits(tmp_path):
     noisy = """
 class Noisy(CrashingStore):

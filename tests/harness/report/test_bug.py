@@ -75,6 +75,7 @@ def copy(lost_write, tmp_path):
     return Path(shutil.copytree(lost_write, tmp_path / "copy", symlinks=True))
 
 
+@pytest.mark.integration
 def test_the_terminal_ends_with_the_counterexample_a_command_and_the_verdict(lost_write):
     *lines, command, verdict = (lost_write / "out").read_text().splitlines()
     results = json.loads((lost_write / "run" / "results.json").read_text())
@@ -83,6 +84,7 @@ def test_the_terminal_ends_with_the_counterexample_a_command_and_the_verdict(los
     assert sum(line.startswith("errors") for line in lines) == bool(results["errors"])
 
 
+@pytest.mark.integration
 def test_the_commands_show_the_lost_write_and_no_file_has_the_secret(copy):
     assert export(copy, "--system", "adapter.py:Talkative").returncode == 0
     report, text = copy / "report", (copy / "report" / "README.md").read_text()
@@ -107,6 +109,7 @@ def test_the_commands_show_a_failed_recovery(tmp_path):
     assert (done.returncode, done.stderr) == (1, "the identity is empty\n")
 
 
+@pytest.mark.integration
 def test_the_system_s_own_client_reads_if_the_adapter_names_it(copy):
     with (copy / "adapter.py").open("a") as adapter:
         adapter.write(
@@ -117,12 +120,14 @@ def test_the_system_s_own_client_reads_if_the_adapter_names_it(copy):
     assert not (copy / "report" / "read.py").exists()
 
 
+@pytest.mark.integration
 def test_a_value_that_only_the_run_had_is_hidden_too(copy):
     (copy / "adapter.py").write_text((copy / "adapter.py").read_text().replace(SECRET, "another-password"))
     assert export(copy, "--system", "adapter.py:Talkative").returncode == 0
     assert SECRET not in (copy / "report" / "timeline.txt").read_text() + (copy / "run" / "results.json").read_text()
 
 
+@pytest.mark.integration
 def test_the_adapter_must_be_named_and_no_file_is_overwritten(copy):
     assert export(copy).returncode == 254
     assert not (copy / "report").exists()
@@ -132,6 +137,7 @@ def test_the_adapter_must_be_named_and_no_file_is_overwritten(copy):
     assert (copy / "report" / "README.md").read_text() == "mine"
 
 
+@pytest.mark.integration
 def test_a_stored_run_cannot_name_other_files(copy):
     for archive in (copy / "run" / "n1").glob("crash-*.tar.gz"):
         archive.unlink()

@@ -48,6 +48,7 @@ def run(tmp_path, bug, steps, *options):
 POWER = ["wait up to 20s for any to reach /after syncdir.*rename snapshot/", "start disk:lose on source", "stop disk"]
 
 
+@pytest.mark.integration
 def test_a_power_failure_shows_the_lost_write_before_the_durable_rename(tmp_path):
     done, [saved] = run(tmp_path, "rename", POWER)
     assert done.returncode == 1, done.stdout

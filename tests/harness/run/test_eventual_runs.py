@@ -26,6 +26,7 @@ def run(tmp_path, workload, *options):
     return call([*words, *own, *options])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", ["set-full", "counter"])
 def test_stale_reads_pass_and_the_run_is_checked_again_the_same_way(workload, tmp_path, capsys):
     assert run(tmp_path, workload, "--mutant", "Q1") == 0

@@ -19,6 +19,7 @@ from support.quirky_system import run_json, write_adapter
 RETRIED_TWICE = {"seed": 1, "mutant": "C4", "nemesis": "partition:leader", "interval": 2, "rate": 50, "nodes": 3}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", Raft.workloads)
 def test_a_correct_system_runs_to_the_end(workload):
     run = simulate(
@@ -27,6 +28,7 @@ def test_a_correct_system_runs_to_the_end(workload):
     assert (run.verdict, run.results.ended_early) == ("valid", UNSET), run.reason
 
 
+@pytest.mark.integration
 def test_the_history_of_a_correct_system_is_unchanged():
     options = {"seed": 3, "nodes": 3, "nemesis": "all", "time_limit": 5, "rate": 30}
     assert simulate(**options, fail_fast=True).events == simulate(**options).events
@@ -102,6 +104,7 @@ def test_a_prefix_of_total_queue_may_end_with_an_empty_dequeue_but_not_with_a_du
     assert check_prefix(7, None, 7) == "invalid"
 
 
+@pytest.mark.integration
 def test_replay_can_fail_fast_and_names_every_failed_check(tmp_path, capsys):
     run = run_case(define_case(**RETRIED_TWICE, time_limit=10), tmp_path)
     words = ["replay", str(run.directory), "--store", str(tmp_path)]

@@ -68,6 +68,7 @@ def test_an_event_is_written_once_although_ctrl_c_comes_during_the_write(tmp_pat
     assert recorder.events() == [event]
 
 
+@pytest.mark.integration
 def test_a_run_whose_results_cannot_be_kept_prints_an_object_all_the_same(tmp_path):
     """The disk takes the definition, and hardly more."""
     run = [
@@ -112,6 +113,7 @@ def test_a_report_that_cannot_be_kept_does_not_keep_the_verdict_back(tmp_path, m
     assert "report.txt cannot be written: No space left on device" in printed.err.replace("\n", " ")
 
 
+@pytest.mark.integration
 def test_a_run_whose_files_may_not_grow_is_unknown_and_keeps_its_history(tmp_path):
     limited = f"ulimit -f 60; exec {sys.executable} -m splitbrain run --env sim --nodes 3 --time-limit 20 --seed 1"
     command = ["bash", "-c", f"{limited} --json --store {tmp_path}"]
@@ -124,6 +126,7 @@ def test_a_run_whose_files_may_not_grow_is_unknown_and_keeps_its_history(tmp_pat
     assert history.operations
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("error", [OSError(errno.EIO, "Input/output error"), LookupError("a bug")], ids=["disk", "bug"])
 @pytest.mark.parametrize(
     "step", ["splitbrain.harness.run.runner.build_artefact", "splitbrain.harness.store.RunDirectory.finish"]

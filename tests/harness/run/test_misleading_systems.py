@@ -6,13 +6,12 @@ import json
 import os
 import re
 import socket
-import subprocess
-import sys
 
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
 from support import SUPPORT
+from support.preloaded import run_forked
 from support.sweeps import sweep
 
 ADAPTER = SUPPORT / "misleading_system.py"
@@ -39,8 +38,9 @@ def splitbrain(tmp_path):
         env = os.environ | {"http_proxy": "http://{}:{}".format(*proxy.getsockname()), "no_proxy": ""}
 
         def run(name, *words):
-            command = [sys.executable, "-m", "splitbrain", name, "--env", "local", "--nodes", "1", "--json", *words]
-            done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=200)
+            done = run_forked(
+                name, "--env", "local", "--nodes", "1", "--json", *words, cwd=tmp_path, env=env, timeout=200
+            )
             assert done.stdout, done.stderr
             return json.loads(done.stdout)
 

@@ -34,6 +34,7 @@ def test_an_old_run_is_shown_checked_and_exported(runs, name, capsys):
     compile((runs / "test_old.py").read_text(), "test_old.py", "exec")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("alone", [False, True], ids=["with its history", "alone"])
 def test_the_failure_of_an_old_simulated_run_comes_back(runs, alone, tmp_path, capsys):
     """The simulator has changed since, so the run is another one, but its test and its failure are the same."""

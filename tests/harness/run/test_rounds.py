@@ -21,6 +21,7 @@ def play(steps, **options):
     return simulate(**{"seed": 1, "nodes": 3, "rate": 30, "time_limit": 0.1, **options}, scenario=steps)
 
 
+@pytest.mark.integration
 def test_roles_are_assigned_again_in_each_round():
     run = play(CUT_LEADER, time_limit=5)
     run.assert_valid()
@@ -67,6 +68,7 @@ def test_the_first_failing_round_is_the_last():
     assert (run.verdict, len(run.results.rounds)) == ("invalid", 1)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", Raft.workloads)
 def test_every_workload_is_valid_in_rounds(workload):
     run = play(["wait 700ms", "start restart on follower"], workload=workload, time_limit=2)
@@ -138,6 +140,7 @@ def test_a_custom_fault_works_in_every_round_and_the_run_is_listed_with_its_syst
     assert call_json(tmp_path, "runs")["runs"][0]["cell"]["system"].endswith("adapter.py")
 
 
+@pytest.mark.integration
 def test_a_failing_scenario_is_replayed_exactly_and_shrunk(tmp_path, capsys):
     run = run_case(define_case(seed=1, nodes=3, rate=30, mutant="Q1", scenario=CUT_LEADER), tmp_path)
     assert call(["replay", str(run.directory), "--store", str(tmp_path)]) == 1

@@ -53,6 +53,7 @@ def run_test(tmp_path):
     return run_test
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", sweep(range(4), 2))
 def test_a_sound_cluster_under_every_fault_is_valid(run_test, seed):
     results, directory = run_test(definition(seed))
@@ -100,6 +101,7 @@ def test_at_the_end_every_fault_is_healed_and_every_register_is_read(run_test):
     assert read == keys
 
 
+@pytest.mark.integration
 def test_without_a_nemesis_nothing_fails_but_a_cas(run_test):
     results, directory = run_test(definition(1, time_limit_s=5.0, nemesis="none"))
     assert results.verdict == Verdict.VALID

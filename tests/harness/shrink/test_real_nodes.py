@@ -131,6 +131,7 @@ def all_faults():
     return Recording(run.test, True, run.schedule)
 
 
+@pytest.mark.integration
 @given(choices=st.lists(st.integers(0, 1000), min_size=1, max_size=8))
 def test_every_edit_of_every_candidate_is_a_valid_test(all_faults, choices):
     candidates = list_candidates(all_faults)

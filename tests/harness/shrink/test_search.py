@@ -88,6 +88,7 @@ def test_faults_that_only_happened_to_be_there_go(failed):
     assert call(["replay", found["artefact"]]) == 1
 
 
+@pytest.mark.integration
 def test_a_bug_that_was_fixed_is_not_found_again(failed):
     code, found = shrink(changed(failed, mutant=None), "--budget", 0.5, "--pytest", "test_small.py")
     assert (code, found["after"], found["ended"], found["minimal"]) == (2, None, "budget", False)
@@ -135,6 +136,7 @@ def test_the_shape_counts_only_if_that_is_asked_for(failed):
     assert not Target(replace(other, rule="another")).find_in(failed.results)
 
 
+@pytest.mark.integration
 def test_random_tuning_is_kept_as_it_was_drawn(tmp_path):
     run = run_case(define_case(seed=3, mutant="Q1", tuning="random", nemesis="none", time_limit=0.5), tmp_path)
     test = to_original(read_failure(run.directory)).test
@@ -142,6 +144,7 @@ def test_random_tuning_is_kept_as_it_was_drawn(tmp_path):
     assert run_case(test, tmp_path).results.digest == run.results.digest
 
 
+@pytest.mark.integration
 def test_a_fault_is_not_shown_to_be_needed_by_a_candidate_that_crashes(failed, monkeypatch):
     original = to_original(read_failure(failed.directory))
     monkeypatch.setattr(variants, "without_each_fault", lambda test: [None])
@@ -152,6 +155,7 @@ def test_a_fault_is_not_shown_to_be_needed_by_a_candidate_that_crashes(failed, m
     assert (len(simulators.problems), search.summary().minimal) == (1, False)
 
 
+@pytest.mark.integration
 def test_candidates_that_hang_or_crash_end_alone():
     with WorkerPool(4) as simulators:
         calls = [partial(deque, range(1 << 60), 0), partial(os._exit, 3), partial(int, "x"), partial(int, "7")]

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 
 import pytest
 
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.local import namespaces
 from support import SUPPORT
+from support.preloaded import run_forked
 from support.sweeps import sweep
 
 ADAPTER = SUPPORT / "faulty_adapter.py"
@@ -60,11 +59,12 @@ def attempt(*options: str) -> tuple[int, dict[str, dict[str, str]]]:
     if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)
     command = ["try", str(ADAPTER), "--env", "local", "--nodes", "1", "--json", *options]
-    done = subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=200)
+    done = run_forked(*command, timeout=200)
     assert done.stdout, done.stderr
     return done.returncode, {step["step"]: step for step in json.loads(done.stdout)["steps"]}
 
 
+@pytest.mark.integration
 def test_all_is_right_with_an_adapter_without_mistakes():
     code, steps = attempt()
     assert {step["outcome"] for step in steps.values()} == {"right"}, steps
@@ -73,6 +73,8 @@ def test_all_is_right_with_an_adapter_without_mistakes():
     assert code == 0
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize(("mistake", "words"), sweep(MISTAKES, few=1))
 def test_a_mistake_is_named(mistake, words):
     code, steps = attempt("--tuning", f"mistake={mistake}", "--startup-timeout", "8", "--recovery-timeout", "15")

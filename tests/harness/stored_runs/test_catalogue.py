@@ -202,6 +202,7 @@ def _sql(path, text):
 BREAKS = [_garbage, _empty, _truncated, _torn, _without_tables, _without_a_column, _with_nonsense_for_rows]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: broken.__name__.lstrip("_"))
 def test_a_broken_catalogue_is_made_anew_from_the_runs_and_that_is_said(splitbrain, tmp_path, broken):
     for seed in ("1", "2"):
@@ -238,6 +239,7 @@ def test_where_no_catalogue_can_be_kept_runs_are_listed_all_the_same(splitbrain,
     assert (tmp_path / "store" / catalogue.FILE).exists(), "nothing is wrong with the file"
 
 
+@pytest.mark.integration
 def test_what_was_a_link_in_a_store_that_was_copied_is_no_run_of_its_own(splitbrain, tmp_path):
     assert splitbrain(*RUN, "--seed", "1")[0] == 0
     shutil.copytree(tmp_path / "store", tmp_path / "copy", symlinks=False)

@@ -6,7 +6,6 @@ import html
 import json
 import re
 import shlex
-import subprocess
 import sys
 from importlib.metadata import EntryPoint
 from pathlib import Path
@@ -21,6 +20,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.options import Options
 from splitbrain.harness.systems import SYSTEMS
 from support import ROOT
+from support.preloaded import run_forked
 
 EXAMPLE = ROOT / "examples" / "http_register" / "http_register.py"
 
@@ -52,6 +52,7 @@ def test_a_class_is_found_in_a_file_or_a_module(kv, name):
     assert (found.__name__, found.name, SYSTEMS.find(name)) == ("Kv", "kv", found)
 
 
+@pytest.mark.integration
 def test_an_installed_package_may_offer_a_class(kv, monkeypatch):
     point = EntryPoint("kv", "kv:Kv", "splitbrain.systems")
     monkeypatch.setattr("importlib.metadata.entry_points", lambda group: [point] if group == point.group else [])
@@ -138,7 +139,7 @@ def stale_run(tmp_path_factory):
     directory = tmp_path_factory.mktemp("stale") / "run"
     options = ["--nodes", "3", "--nemesis", "partition", "--interval", "1", "--time-limit", "4", "--seed", "3"]
     command = ["run", "--env", "local", "--system", str(EXAMPLE), *options, "--directory", str(directory)]
-    done = subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=200)
+    done = run_forked(*command, timeout=200)
     assert done.returncode == 1, done.stdout + done.stderr
     return directory
 
@@ -158,7 +159,7 @@ def test_jobs_of_the_example_are_delivered_again_if_deliveries_are_not_logged(tm
     options = ["--nodes", "1", "--nemesis", "kill", "--interval", "1", "--time-limit", "5", "--tuning", f"log={log}"]
     example = ROOT / "examples" / "job_queue" / "job_queue.py"
     command = ["run", "--env", "local", "--system", str(example), *options, "--directory", str(tmp_path / "run")]
-    subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, timeout=200, check=False)
+    run_forked(*command, timeout=200)
     results = json.loads((tmp_path / "run" / "results.json").read_text())
     assert results["verdict"] == verdict, results["reason"]
 
@@ -213,6 +214,7 @@ def test_a_record_does_not_run_code_by_itself(stale_run, tmp_path, capsys):
     assert f"if you trust that, add --system {EXAMPLE}" in capsys.readouterr().err
 
 
+@pytest.mark.integration
 def test_a_record_does_not_break_machines_by_itself(stale_run, tmp_path, capsys):
     artefact = json.loads((stale_run / "artefact.json").read_text())
     artefact["definition"] |= {"environment": "attach", "hosts": "n1=container:db", "system": "redis"}
@@ -261,7 +263,6 @@ def test_a_run_of_the_example_becomes_a_regression_test(stale_run, tmp_path):
 def test_a_program_that_does_not_run_is_reported_in_the_last_line(kv, command, code, words):
     kv.write_text(f"{KV}\n    def command(self, node, nodes):\n        return {command!r}\n")
     options = ["--env", "local", "--nodes", "1", "--nemesis", "none", "--time-limit", "1"]
-    command = [sys.executable, "-m", "splitbrain", "run", "--system", "kv.py", *options]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=200)
+    done = run_forked("run", "--system", "kv.py", *options, timeout=200)
     assert done.returncode == code
     assert (done.stdout if code == 2 else done.stderr).endswith(words)

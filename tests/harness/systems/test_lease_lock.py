@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import runpy
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
+from support.preloaded import run_forked
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "lease_lock"
 SERVER = runpy.run_path(str(EXAMPLE / "server.py"))
@@ -49,7 +48,7 @@ def test_a_step_of_the_wall_clock_yields_a_stale_token(tmp_path):
     faults = ["--clock", "libfaketime", "--nemesis", "clock:step=3600s", "--interval", "1", "--time-limit", "2"]
     command = ["run", "--env", "local", "--nodes", "1", "--system", str(EXAMPLE / "lease_lock.py"), *faults]
     command += ["--directory", str(tmp_path / "run")]
-    subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, timeout=200, check=False)
+    run_forked(*command, timeout=200)
     results = json.loads((tmp_path / "run" / "results.json").read_text())
     assert results["verdict"] == "invalid", results["reason"]
     assert "which is not greater than" in results["reason"]

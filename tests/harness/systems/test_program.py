@@ -58,6 +58,7 @@ def test_paths_and_secrets_do_not_change_the_version(version):
     assert version() == version()
 
 
+@pytest.mark.integration
 def test_the_adapter_each_of_its_programs_and_its_image_change_the_version(version):
     changes = [{}, {"adapter": f"{ADAPTER}\n"}, {"a": "1"}, {"b": "2"}, {"image_ids": ["1"]}, {"image_ids": ["2"]}]
     changes.append({"programs": {"n1": Program("3.5")}})
@@ -125,6 +126,7 @@ class Kv(splitbrain.System):
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("method", "answer", "program"),
     [

@@ -50,6 +50,7 @@ def tried(session, tmp_path):
     return lambda: session("-rx", "-v", str(tmp_path / "test_kept.py"))
 
 
+@pytest.mark.integration
 def test_a_simulated_failure_fails_again(run_of, export, tried, tmp_path):
     code, out, _ = export(run_of(*BROKEN, "--mutant", "C1"))
     assert code == 0

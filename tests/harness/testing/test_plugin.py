@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from support.preloaded import run_forked
 from support.waiting import eventually
 
 pytest_plugins = ["pytester"]
@@ -35,6 +36,7 @@ def one(marker, body="splitbrain_run.assert_valid()"):
 # -- how it ends
 
 
+@pytest.mark.integration
 def test_a_failure_says_why_and_how_to_have_it_again(tried, pytester):
     result = tried(one(f"{BROKEN}, seeds=[2]"))
     result.assert_outcomes(failed=1)
@@ -51,12 +53,12 @@ def test_a_failure_says_why_and_how_to_have_it_again(tried, pytester):
         ]
     )
     artefact = next(line.split()[1] for line in result.outlines if line.startswith("artefact "))
-    command = [sys.executable, "-m", "splitbrain", "replay", artefact, "--store", str(pytester.path / "store")]
-    replayed = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    replayed = run_forked("replay", artefact, "--store", str(pytester.path / "store"), timeout=120)
     assert replayed.returncode == 1
     assert "as recorded" in replayed.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "faults", ['nemesis="partition:leader", interval=1', 'scenario=["start partition:leader", "wait 2s"]']
 )
@@ -121,6 +123,7 @@ os._exit(1)
 """
 
 
+@pytest.mark.integration
 def test_a_run_does_not_outlive_a_session_that_ends_without_a_word(tmp_path):
     with subprocess.Popen(
         [sys.executable, "-c", SESSION, str(tmp_path)], stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -227,6 +230,7 @@ def test_a_file_is_looked_up_next_to_the_test_then_in_the_rootdir(session, pytes
     result.stdout.fnmatch_lines(["*test_nowhere: --workload *tests/nowhere.py: cannot be imported: FileNotFoundError*"])
 
 
+@pytest.mark.integration
 def test_bad_seeds_are_a_usage_error(tried):
     result = tried(one(f"{QUICK}, seeds=[1]"), "--splitbrain-seeds", "many")
     assert result.ret == pytest.ExitCode.USAGE_ERROR
@@ -240,6 +244,7 @@ def test_an_environment_that_there_is_not_is_a_usage_error(tried):
     result.stderr.fnmatch_lines(["*--splitbrain-env*moon: must be one of auto, attach, docker*"])
 
 
+@pytest.mark.integration
 def test_what_does_not_use_it_does_not_load_it(tried):
     late = "{'splitbrain.harness.testing', 'msgspec', 'click', 'docker'}"
     test = f"import sys\ndef test_it():\n    assert not {late} & set(sys.modules)\n"

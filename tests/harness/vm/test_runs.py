@@ -108,6 +108,7 @@ def test_a_crash_before_the_cluster_forms_may_be_the_fault_of_the_image(monkeypa
     assert call(2, "replay", "store/latest", *SYSTEM)["digest"]["equal"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     "action",
     ["os.kill(os.getpid(), 19)", "os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(99)); any(iter(int, 1))"],
@@ -122,6 +123,7 @@ def test_a_hang_is_unknown(monkeypatch, capsys, action):
     assert "hangs" in json.loads(capsys.readouterr().out)["reason"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGKILL, -9)])
 def test_no_qemu_outlives_the_command(tmp_path, monkeypatch, number, code):
     monkeypatch.setenv("TMPDIR", str(tmp_path))  # for what SIGKILL leaves

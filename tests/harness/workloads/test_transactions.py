@@ -3,8 +3,6 @@
 import asyncio
 import json
 import shutil
-import subprocess
-import sys
 from types import SimpleNamespace
 
 import pytest
@@ -16,6 +14,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.workloads import is_served
 from splitbrain.harness.workloads.transactions import ListAppend, Predicate, RwRegister
 from support import ROOT
+from support.preloaded import run_forked
 from support.transaction_notation import history
 
 SQLITE = ROOT / "examples/transactions/sqlite.py"
@@ -24,8 +23,7 @@ local = pytest.mark.skipif(namespaces.why_unavailable() is not None, reason="no 
 
 
 def splitbrain(line, *codes):
-    command = [sys.executable, "-m", "splitbrain", *line.split()]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=400)
+    done = run_forked(*line.split(), timeout=400)
     assert done.returncode in (codes or (0,)), done.stdout + done.stderr
     return done.stdout
 
@@ -34,6 +32,7 @@ def checked(options, directory, *codes):
     return json.loads(splitbrain(f"run {options} --directory {directory} --json", *codes))["checks"]["linearizable"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", ["list-append", "rw-register"])
 def test_raft_is_strictly_serializable(workload, tmp_path):
     found = checked(f"{SIM} --workload {workload} --seed 1", tmp_path / "run")
@@ -56,6 +55,7 @@ def test_an_anomaly_is_a_failure_like_any_other(tmp_path):
     splitbrain(f"check {path.parent} --isolation read-committed")
 
 
+@pytest.mark.rotated
 @local
 @pytest.mark.slow
 @pytest.mark.parametrize(

@@ -37,6 +37,8 @@ def find_run(tmp_path):
     return min(tmp_path.rglob("history.jsonl")).parent
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     "options",
     [
@@ -57,6 +59,7 @@ def test_a_correct_feed_is_valid(tmp_path, options):
 
 
 @slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("bug", SYSTEMS.find(str(FEED)).settings["bug"][1:])
 def test_each_bug_is_found_under_its_own_name(tmp_path, bug):
     assert judge(run(tmp_path, f"--tuning bug={bug} --time-limit 3")) == bug.replace("-", " ")
@@ -67,6 +70,7 @@ SILENT = "FeedClient.ask = lambda self, *request: None if type(reply := ask(self
 
 
 @slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("changes", "bug", "expected"),
     [
@@ -89,6 +93,7 @@ def test_the_verdict_follows_the_client_and_the_promises(tmp_path, changes, bug,
 
 
 @slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("system", "workload"), [(system, workload) for system in ("etcd", "nats") for workload in ("watch", "scan")]
 )

@@ -129,6 +129,7 @@ class Registers:
         return True
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ON_OBJECTS)
 def test_what_is_correct_passes(name, tmp_path):
     for seed in range(3):
@@ -136,6 +137,7 @@ def test_what_is_correct_passes(name, tmp_path):
         assert result.verdict is Verdict.VALID, result.reason
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ON_OBJECTS)
 def test_a_bug_is_found(name, tmp_path):
     result = Bench(server.Objects(is_buggy=True), 1).verdict(name, tmp_path)
@@ -180,6 +182,7 @@ def test_updates_compete_in_every_workload_however_fast_the_system_is(name, simu
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.skipif(LocalEnvironment.why_unavailable() is not None, reason="no private network namespace here")
 @pytest.mark.parametrize("name", ["register", *ON_OBJECTS])
 def test_the_example_finds_its_bugs_as_the_guide_says(name, tmp_path):

@@ -194,6 +194,7 @@ def test_deep_values(depth):
     assert_same_values(["[" * depth + "]" * depth])
 
 
+@pytest.mark.integration
 @seeded
 @given(seeds, st.text('[](){}#:" ,\\nilu01.-e', max_size=10))
 def test_values(seed, noise):
@@ -202,6 +203,7 @@ def test_values(seed, noise):
     assert_same_values([f"[{noise}]"])
 
 
+@pytest.mark.integration
 @in_both_forms
 @seeded
 @given(seeds)
@@ -220,6 +222,7 @@ def test_maps(seed):
     assert vars(fast) | {"paths": None, "calls": None} == vars(general) | {"paths": None, "calls": None}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("parser", "line"), [(HistoryTxtParser, operation_line), (LogParser, log_line)])
 @in_both_forms
 @seeded
@@ -244,6 +247,7 @@ def test_regular_lines_count_as_operations_if_the_last_is_dropped(tmp_path):
     assert [op.status for op in formats.read(path, form="jepsen-log", truncated_tail="drop")] == ["info"]
 
 
+@pytest.mark.integration
 @in_both_forms
 @seeded
 @given(seeds)
@@ -282,6 +286,7 @@ FILES = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", FILES)
 def test_long_list_append_history_takes_the_fast_path(name, tmp_path, monkeypatch):
     monkeypatch.setattr(columns, "MAX_CACHED_OPERATIONS", 0)

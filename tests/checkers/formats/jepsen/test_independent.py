@@ -179,6 +179,7 @@ def test_events_are_taken_one_by_one_as_they_are_read() -> None:
     assert len(read) == 2 * independent.SAMPLE_INVOCATIONS - 1
 
 
+@pytest.mark.integration
 def test_what_the_nemesis_says_first_hides_no_keys(tmp_path: Path) -> None:
     nemesis = "{:process :nemesis, :type :info, :f :start, :value nil}\n" * 3000
     assert keys_of(file(tmp_path, nemesis + WRITES + ASKED)) == {1, 2}

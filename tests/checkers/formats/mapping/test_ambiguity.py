@@ -85,6 +85,7 @@ def test_results_that_no_model_can_check_must_be_ignored_explicitly(expect):
     expect(text, 254, "for model bank, expected one of ignore", "--result transfer=previous")
 
 
+@pytest.mark.integration
 def test_swaps_agree_with_brute_force():
     def is_legal(order):
         state = None
@@ -133,6 +134,7 @@ def test_metadata_and_ids_of_requests_are_not_tried(expect):
     expect(table("f,request_id,value", "write,r1,1", "read,r2,"), 1)
 
 
+@pytest.mark.integration
 def test_a_pipe_is_read_again_from_a_copy(tmp_path, monkeypatch):
     text = table("f,id,value", *(row.format("a", "b") for row in TWO_OBJECTS))
     command = [sys.executable, "-m", "splitbrain", "check", "-"]

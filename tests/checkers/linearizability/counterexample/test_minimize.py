@@ -118,6 +118,7 @@ def test_the_states_named_are_those_possible_when_the_operation_returned() -> No
     assert named > 300
 
 
+@pytest.mark.integration
 def test_a_sentence_names_no_operation_that_is_not_in_the_window() -> None:
     named = 0
     for violation, *_ in violations():

@@ -28,6 +28,7 @@ def correct(name, random, count, values=(1, 2), unfinished=0.0, reach=4):
     return operations
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("name", "values"), [*((name, (1, 2)) for name in LOCKS + QUEUES), ("queue", (1, None))])
 def test_a_valid_history_stays_valid_without_any_number_of_its_first_pairs(name, values):
     for seed in range(150):

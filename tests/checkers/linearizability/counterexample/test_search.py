@@ -29,6 +29,7 @@ def test_a_cas_that_failed_later_left_no_state() -> None:
         assert check(operations, "cas-register").violation.states == states
 
 
+@pytest.mark.integration
 def test_the_operation_that_is_named_is_the_first_that_cannot_be_placed() -> None:
     operations = [op("read", 0, 2, version=1), op("read", 1, 4, version=0), op("read", 3, 5, version=0)]
     assert check(operations, "versioned-register").violation.blocked.call_time == 0
@@ -80,6 +81,7 @@ NAMED = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", NAMED)
 def test_a_contradiction_that_was_named_is_confirmed_whenever_time_runs_out(model: str) -> None:
     results = [check(NAMED[model], model, budget=Budget(seconds=n), clock=count().__next__) for n in range(1, 80)]
@@ -87,6 +89,7 @@ def test_a_contradiction_that_was_named_is_confirmed_whenever_time_runs_out(mode
     assert results[-1].verdict == "invalid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("engine", ["auto", "search"])
 @pytest.mark.parametrize("name", ["register", "kv"])
 @pytest.mark.usefixtures("both_kernels")
@@ -108,12 +111,14 @@ def test_what_a_rule_has_named_is_never_lost_to_the_limit(name, engine, monkeypa
     assert any(named)
 
 
+@pytest.mark.integration
 def test_the_time_limit_ends_what_never_reads_the_clock(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")  # to open it waits for a writer
     ended = run(tmp_path / "pipe", "--time-limit", 0.01)
     assert (ended.exit_code, ended.stdout) == (2, "unknown: the time budget of 0.01 s is spent\n")
 
 
+@pytest.mark.integration
 def test_verdicts_and_errors_are_the_same_under_a_time_limit(tmp_path: Path) -> None:
     (tmp_path / "broken").write_text("{:f :read}\n")
     for path in (history(tmp_path / "bad", 2), tmp_path / "broken", tmp_path / "missing"):

@@ -33,6 +33,7 @@ def in_turn(*rows):
     return timed(*((f, value, 2 * turn, 2 * turn + 1) for turn, (f, value) in enumerate(rows)))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", MODELS)
 def test_verdicts_witnesses_and_windows_agree_with_brute_force(name):
     oracle = plain(name)

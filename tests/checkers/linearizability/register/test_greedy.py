@@ -36,6 +36,7 @@ def test_a_highly_concurrent_register_needs_no_search(seed):
     assert check([*operations, Operation(f="read", result=9, call_time=0, return_time=9)], MODEL).verdict == "invalid"
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("compiled_kernels")
 def test_a_write_that_is_needed_late_is_kept_without_the_widest_pass():
     operations = busy_register(Random("unspoiled 3"), 600, 80, values=5)

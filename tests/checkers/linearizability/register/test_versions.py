@@ -40,6 +40,7 @@ def test_the_version_of_what_never_returned_is_not_compared() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("first", sweep(range(0, 2000, 500), few=1))
 def test_replies_that_tell_less_are_judged_as_brute_force_judges_them(first: int) -> None:
     model = models.versioned_register(0)

@@ -56,6 +56,7 @@ def history_of(name, random):
     return (object_history if name in NAMES else service_history)(random, name, 7)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", INITIAL)
 @pytest.mark.usefixtures("both_kernels")
 def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name, monkeypatch):
@@ -77,6 +78,7 @@ def test_both_searches_agree_with_brute_force_and_on_the_blocked_operation(name,
             assert wide.core or wide.blocked == deep.blocked, seed
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("idle", [SLOT_BITS - 2, 2 * SLOT_BITS - 1])
 @pytest.mark.usefixtures("both_kernels")
 def test_operations_on_both_sides_of_the_end_of_a_word(idle):
@@ -104,6 +106,7 @@ def test_sets_larger_than_a_word_and_sums_larger_than_a_word():
     assert check([*huge, replace(read, result=0)], "counter", engine="search").verdict is Verdict.INVALID
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", INITIAL)
 @pytest.mark.usefixtures("both_kernels")
 def test_a_prefix_knows_nothing_of_later_replies(name):

@@ -124,6 +124,7 @@ def explosive(count: int, reads: int = 0) -> list[Operation]:
     return [*adds, first, *peace]
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("compiled_kernels")
 def test_an_explosion_ends_within_its_budget_of_memory() -> None:
     limit = 4_000_000

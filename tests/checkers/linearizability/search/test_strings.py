@@ -49,6 +49,8 @@ def decided(history: History, model: models.Model = KV) -> list[tuple[History, D
     return [(part, of_key(found, place)) for place, part in enumerate(history.by_key())]
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize("seeds", sweep([range(300), range(300, 1500)], few=1), ids=str)
 @pytest.mark.parametrize("initial", ["", "ab"])
 @pytest.mark.usefixtures("both_kernels")
@@ -174,6 +176,7 @@ def test_each_operation_finds_its_text_in_the_blob() -> None:
     assert texts.kind[0] == texts.kind[3]
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("both_kernels")
 def test_a_budget_may_end_between_two_keys():
     first = [

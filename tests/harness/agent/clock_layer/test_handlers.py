@@ -65,6 +65,7 @@ def test_the_skew_survives_a_large_environment(wall):
     assert_offset(wall, HOUR_MS, *PRINT_TIME, env={f"VARIABLE_{number}": "" for number in range(2000)})
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can switch users")
 def test_another_user_is_skewed_by_a_daemon_that_may_only_trace(tmp_path):
     only_ptrace = ("setpriv", "--bounding-set=-all,+sys_ptrace")
@@ -114,6 +115,7 @@ def test_the_monotonic_clock_does_not_step(monotonic, clock_user):
     assert second[0] - first[2] <= second[1] - first[1] <= second[2] - first[0]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("clock", [time.CLOCK_MONOTONIC, CLOCK_MONOTONIC_COARSE])
 def test_the_monotonic_clock_never_goes_back(monotonic, clock_user, clock):
     with monotonic.start(clock_user, "steps-back", str(clock)) as program:

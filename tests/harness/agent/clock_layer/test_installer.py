@@ -35,6 +35,7 @@ def daemon(tmp_path):
         yield daemon
 
 
+@pytest.mark.integration
 def test_32_bit_programs_are_reported_once_each_and_may_start_others(daemon, compile_program):
     exiting, executing = (compile_program(source, "-m32", "-nostdlib") for source in (EXIT_32, EXECUTE_ARGUMENTS_32))
     try:
@@ -49,12 +50,14 @@ def test_32_bit_programs_are_reported_once_each_and_may_start_others(daemon, com
     ]
 
 
+@pytest.mark.integration
 def test_a_program_at_the_address_of_the_stub_is_reported(daemon, compile_program):
     program = compile_program(EXIT_64, "-nostdlib", f"-Wl,-Ttext-segment={STUB_ADDRESS:#x}")
     assert daemon.run(program).returncode == EXIT_STATUS
     assert daemon.call("problems") == [f"the clock of {program} could not be skewed: the stub's address is in use"]
 
 
+@pytest.mark.integration
 def test_a_program_under_a_debugger_is_reported(daemon, compile_program):
     debugger = compile_program(TRACE_ME_AND_EXECUTE)
     assert daemon.run(debugger).returncode == 0
@@ -62,6 +65,7 @@ def test_a_program_under_a_debugger_is_reported(daemon, compile_program):
     assert daemon.call("problems") == [f"the clock of a program that {debugger} started could not be skewed: {reason}"]
 
 
+@pytest.mark.integration
 def test_a_program_is_not_traced_and_has_no_further_descriptor(wall):
     with wall.start("cat") as program:
         print("started", file=program.stdin, flush=True)

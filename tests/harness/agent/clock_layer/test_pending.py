@@ -80,6 +80,7 @@ def read_tick(program):
     return tuple(map(int, program.stdout.readline().split()))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("way", ["timerfd", "timer"])
 def test_a_periodic_timer_counts_the_periods_of_the_skewed_clock(wall, clock_user, way):
     with wall.start(clock_user, "tick", REALTIME, str(HOUR_MS), way) as program:
@@ -94,6 +95,7 @@ def test_a_periodic_timer_counts_the_periods_of_the_skewed_clock(wall, clock_use
             assert total <= elapsed_ms // HOUR_MS
 
 
+@pytest.mark.integration
 def test_a_timer_that_was_given_a_relative_time_since_is_left_alone(wall, clock_user):
     with wall.start(clock_user, "tick", REALTIME, str(HOUR_MS), "replaced") as program:
         assert program.stdout.readline() == "ready\n"
@@ -101,6 +103,7 @@ def test_a_timer_that_was_given_a_relative_time_since_is_left_alone(wall, clock_
         assert read_tick(program)[1] == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("mode", "cause"), [("io-uring", "io_uring"), ("cancel-on-set", "TFD_TIMER_CANCEL_ON_SET")])
 @pytest.mark.parametrize("is_skewed_first", [False, True])
 def test_a_limitation_needs_both_the_call_and_a_skew(tmp_path, clock_user, mode, cause, is_skewed_first):

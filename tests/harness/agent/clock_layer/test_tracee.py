@@ -38,6 +38,7 @@ def moments(program):
             yield
 
 
+@pytest.mark.integration
 def test_no_signal_is_lost_or_duplicated(wall, clock_user):
     wall.set_clock(HOUR_MS)
     with wall.start(clock_user, "count-signals") as program:
@@ -47,6 +48,7 @@ def test_no_signal_is_lost_or_duplicated(wall, clock_user):
         assert program.communicate(timeout=TIMEOUT_S)[0] == f"{ROUNDS}\n"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("busy_command", ["count-signals", "execute"], indirect=True)
 def test_every_stop_takes_effect_and_is_reported_to_the_parent(wall, busy_command):
     """Without the layer too, Linux may drop a stop that meets an execve in a process with several threads."""
@@ -68,6 +70,7 @@ def test_no_stop_outlasts_the_sigcont_that_follows_it(wall, busy_command):
         assert program.returncode == 0
 
 
+@pytest.mark.integration
 def test_a_killed_process_is_reaped_by_its_parent_and_is_no_problem(wall, busy_command):
     delays = random.Random(1)
     for _ in range(ROUNDS):

@@ -218,6 +218,7 @@ def layer(tmp_path_factory):
         yield layer
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(SEQUENCE_COUNT))
 def test_the_model_loses_whatever_ext4_loses_and_nothing_that_was_synced(empty_image, layer, tmp_path, seed):
     image, copy = tmp_path / "image", tmp_path / "copy"

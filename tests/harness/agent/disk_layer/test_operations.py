@@ -31,6 +31,7 @@ def lose_power(disk, seed=0, torn=False, posix=False):
     return [(call, path, outcome) for _, call, path, _, outcome in disk.operations.describe()["operations"]]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("posix", [False, True])
 def test_a_write_is_durable_lost_or_torn_as_its_bytes_are(disk, posix):
     seen = set()

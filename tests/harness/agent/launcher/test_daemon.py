@@ -16,6 +16,7 @@ from support.launcher_daemon import TIMEOUT_S, launcher_daemon
 from support.waiting import eventually
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", [("sync",), ("sync", "--file-system", "/")], ids=["sync", "syncfs"])
 def test_a_sync_returns_only_after_the_disk_layer_has_answered(tmp_path, command):
     with (
@@ -31,6 +32,7 @@ def test_a_sync_returns_only_after_the_disk_layer_has_answered(tmp_path, command
         assert daemon.call("problems") == []
 
 
+@pytest.mark.integration
 def test_a_sync_that_a_signal_interrupts_before_the_daemon_has_it_still_takes_effect(tmp_path):
     script = "import ctypes, signal; signal.signal(signal.SIGUSR1, lambda *_: 0); print(flush=True); input()\n"
     script += "print(ctypes.CDLL(None).syncfs(0), flush=True); input()"
@@ -63,6 +65,7 @@ def test_a_sync_that_does_not_reach_the_disk_layer_is_a_problem(tmp_path):
             daemon.set_clock()
 
 
+@pytest.mark.integration
 def test_nothing_hangs_after_the_daemon_has_stopped(tmp_path):
     with launcher_daemon(tmp_path, "--clock", "wall") as daemon:
         with daemon.start("sh", "-c", "echo started; read line; exec true", stderr=subprocess.DEVNULL) as program:
@@ -76,6 +79,7 @@ def test_nothing_hangs_after_the_daemon_has_stopped(tmp_path):
     assert (result.returncode, result.stderr) == (126, line)
 
 
+@pytest.mark.integration
 def test_ended_launches_leave_no_thread_or_descriptor(tmp_path):
     with launcher_daemon(tmp_path, "--any-user") as daemon:
         modes = [stat.S_IMODE((tmp_path / name).stat().st_mode) for name in ("launch", "launch.sock", "launcher.sock")]
@@ -90,6 +94,7 @@ def test_ended_launches_leave_no_thread_or_descriptor(tmp_path):
         eventually("they are released", lambda: count_resources() < launches / 2, TIMEOUT_S)
 
 
+@pytest.mark.integration
 def test_a_second_filter_is_refused_and_reported(tmp_path):
     with launcher_daemon(tmp_path) as daemon:
         result = daemon.run(daemon.launch, "true")
@@ -123,6 +128,7 @@ def test_a_mount_is_shared_with_the_namespace_of_the_launcher(tmp_path):
         assert list(data.iterdir()) == []
 
 
+@pytest.mark.integration
 def test_a_mount_that_cannot_be_shared_fails_the_launch(tmp_path):
     with launcher_daemon(tmp_path, "--share-mount", tmp_path / "missing", tmp_path / "missing") as daemon:
         result = daemon.run("true")

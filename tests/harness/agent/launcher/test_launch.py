@@ -28,12 +28,14 @@ def write_script(path, text, mode=0o755):
     path.chmod(mode)
 
 
+@pytest.mark.integration
 def test_the_program_has_the_pid_arguments_and_environment(daemon):
     with daemon.start("sh", "-c", 'echo "$$ $0|$1|$NAME"; exit 3', "a b", "", env={"NAME": "value"}) as program:
         assert program.communicate(timeout=TIMEOUT_S)[0] == f"{program.pid} a b||value\n"
         assert program.returncode == 3
 
 
+@pytest.mark.integration
 def test_the_program_has_the_descriptors_and_the_signal_state(daemon):
     def change_signals():
         signal.signal(signal.SIGUSR1, signal.SIG_IGN)

@@ -12,6 +12,7 @@ from support import ROOT
 BUILD = runpy.run_path(str(ROOT / "scripts" / "build_machine_code.py"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("target", BUILD["TARGETS"], ids=lambda target: target.module.stem)
 def test_rebuilding_gives_the_same_bytes(target):
     if shutil.which(target.tool("gcc")) is None:

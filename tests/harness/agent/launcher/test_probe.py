@@ -15,6 +15,7 @@ from support.launcher_daemon import TIMEOUT_S, launcher_daemon
 PRINT_OBSTACLE = "from splitbrain.harness.agent.launcher.probe import find_obstacle; print(find_obstacle(False))"
 
 
+@pytest.mark.integration
 def test_a_machine_that_works_has_no_obstacle_and_keeps_no_file(tmp_path, tmp_path_factory):
     with launcher_daemon(tmp_path_factory.mktemp("daemon"), "--clock", "wall"):
         assert find_obstacle(True, tmp_path) is None

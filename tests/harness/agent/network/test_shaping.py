@@ -67,6 +67,7 @@ def test_fates_depend_only_on_traffic_seed_and_packets(
     assert decide(traffic, gaps_and_sizes, seed) == decide(traffic, gaps_and_sizes, seed)
 
 
+@pytest.mark.integration
 @given(traffics(), packets)
 def test_packets_leave_within_the_requested_delay(traffic: Traffic, gaps_and_sizes: list[tuple[int, int]]) -> None:
     transmission_ms = 65535 * 8 / traffic.rate_kbit if traffic.rate_kbit else 0
@@ -128,6 +129,7 @@ def test_simultaneous_packets_leave_at_the_rate(sizes: list[int], rate_kbit: flo
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(("seed", "fraction"), sweep(product(range(5), [0.1, 0.2, 0.5]), 1))
 def test_fractions_are_as_requested(fraction: float, seed: int) -> None:
     count = int(MANY / 9 * (1 - fraction) / fraction)  # the relative error is the same for each fraction
@@ -141,6 +143,7 @@ def test_fractions_are_as_requested(fraction: float, seed: int) -> None:
     assert [share(lost), share(twice), share(early)] == pytest.approx([fraction] * 3, rel=0.05)
 
 
+@pytest.mark.integration
 def test_faults_are_independent() -> None:
     everything = Traffic(delay_ms=50, loss=0.2, duplicate=0.1, reorder=0.25)
     fates = [fate for _, fate in long_run(everything) if fate.releases_ns]
@@ -149,6 +152,7 @@ def test_faults_are_independent() -> None:
     assert share([len(fate.releases_ns) == 2 and fate.overtakes for fate in fates]) == pytest.approx(0.025, rel=0.1)
 
 
+@pytest.mark.integration
 def test_jitter_is_uniform_around_the_delay() -> None:
     delays_ms = [(fate.releases_ns[0] - now_ns) / MS for now_ns, fate in long_run(Traffic(delay_ms=50, jitter_ms=10))]
     deciles = statistics.quantiles(delays_ms, n=10)
@@ -157,6 +161,7 @@ def test_jitter_is_uniform_around_the_delay() -> None:
     assert 59.9 < max(delays_ms) <= 60
 
 
+@pytest.mark.integration
 def test_reordering_without_a_delay_delays_the_other_packets() -> None:
     waits_ms = [(fate.releases_ns[0] - now_ns) / MS for now_ns, fate in long_run(Traffic(reorder=0.25))]
     assert set(waits_ms) == {0, REORDER_DELAY_MS}

@@ -67,6 +67,7 @@ def is_active() -> bool:
     return subprocess.run(["systemctl", "is-active", "demo"], check=False, timeout=DEADLINE_S).returncode == 0
 
 
+@pytest.mark.integration
 def test_a_unit_is_started_killed_and_paused_and_becomes_what_it_was(systemd: Path, directory: Path) -> None:
     subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)
     service = SystemdService("demo", directory)
@@ -84,6 +85,7 @@ def test_a_unit_is_started_killed_and_paused_and_becomes_what_it_was(systemd: Pa
     assert is_active()
 
 
+@pytest.mark.integration
 def test_a_unit_is_shut_down_by_systemd_which_does_not_replace_it(systemd: Path, directory: Path) -> None:
     subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)
     service = SystemdService("demo", directory)
@@ -93,6 +95,7 @@ def test_a_unit_is_shut_down_by_systemd_which_does_not_replace_it(systemd: Path,
     assert clean(directory)[0] == "start of demo"
 
 
+@pytest.mark.integration
 def test_a_unit_that_was_not_running_is_stopped_in_the_end(systemd: Path, directory: Path) -> None:
     service = SystemdService("demo", directory)
     assert service.state() is None
@@ -104,6 +107,7 @@ def test_a_unit_that_was_not_running_is_stopped_in_the_end(systemd: Path, direct
     assert clean(directory) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("trouble", ["limit-hit", "late"])
 def test_a_unit_starts_that_was_started_often_or_is_ready_late(systemd: Path, directory: Path, trouble: str) -> None:
     subprocess.run(["systemctl", "start", "demo"], check=True, timeout=DEADLINE_S)

@@ -75,6 +75,7 @@ def test_signals_reach_a_server_however_it_was_started(node: NodeTree, way: str)
     assert not any(one.signal for one in node.unexpected_exits()), "the agent has ended it"
 
 
+@pytest.mark.integration
 def test_processes_of_others_are_never_hit(node: NodeTree, tmp_path: Path) -> None:
     """They may have the same name, the same directory and even the same variables."""
     other = NodeTree(tmp_path / "other")
@@ -91,6 +92,7 @@ def test_processes_of_others_are_never_hit(node: NodeTree, tmp_path: Path) -> No
         other.kill(DEADLINE_S)
 
 
+@pytest.mark.integration
 def test_what_an_earlier_command_has_left_does_not_stay_beside_the_next(node: NodeTree) -> None:
     start(node, WAYS["as a daemon that nobody waits for"])
     first = server_of(node)
@@ -139,6 +141,7 @@ def test_a_node_that_was_killed_with_its_keeper_was_killed_by_somebody_else(node
     ]
 
 
+@pytest.mark.integration
 def test_waiting_for_the_exit_records_lasts_until_the_supervisor_has_written_them(node, tmp_path):
     start(node, "exec sleep 600")
     with (tmp_path / "node.log").open() as log:
@@ -156,6 +159,7 @@ def test_a_program_that_does_not_exist_is_reported(node: NodeTree) -> None:
         node.start(["./no-such-program"], directory, directory / "node.log", {})
 
 
+@pytest.mark.integration
 def test_a_daemon_that_served_counts_as_killed_by_somebody_else_unless_the_agent_did_it(node: NodeTree) -> None:
     start(node, WAYS["as a daemon without its environment"])
     node.listener_pids.add(server_of(node))
@@ -170,6 +174,7 @@ def test_a_daemon_that_served_counts_as_killed_by_somebody_else_unless_the_agent
     ]
 
 
+@pytest.mark.integration
 def test_a_long_log_keeps_its_beginning_and_its_end_while_the_node_runs(node: NodeTree, tmp_path: Path) -> None:
     log = tmp_path / "node.log"
     flood = f"echo first; yes chatter | head -c {4 * MAX_LOG_BYTES}; : >flooded"

@@ -135,6 +135,7 @@ def test_fresh_seeds_are_drawn_all_different():
     assert drawn != expand_seeds(load_plan(None, {"seeds": parse_seeds("fresh:50")}), Random(2))
 
 
+@pytest.mark.integration
 def test_the_schema_accepts_what_the_plan_accepts_and_nothing_else():
     schema = Plan.model_json_schema()
     jsonschema.Draft202012Validator.check_schema(schema)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import json
 import os
 import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from importlib.util import find_spec
 from pathlib import Path
 from types import SimpleNamespace
@@ -31,6 +33,19 @@ pytestmark = pytest.mark.skipif(
 )
 
 DEADLINE_S = 120.0
+
+HELD_WORKLOAD = """
+import fcntl, os, pathlib
+from splitbrain.harness.workloads import WORKLOADS
+
+class Held(WORKLOADS["cas-register"]):
+    def keys(self, *arguments):
+        here = pathlib.Path(__file__).parent
+        (here / f"held-{os.getpid()}").touch()
+        with (here / "gate").open() as gate:
+            fcntl.flock(gate, fcntl.LOCK_SH)
+        return super().keys(*arguments)
+"""
 
 
 def daemon(log: Path, *words: object) -> subprocess.Popen[bytes]:
@@ -67,29 +82,84 @@ def places(found):
     return made
 
 
+@contextmanager
+def hold_runs(directory: Path) -> Iterator[list[object]]:
+    """Yield the options of a campaign whose runs each create a file `held-*`, and wait until the context ends."""
+    (directory / "held.py").write_text(HELD_WORKLOAD)
+    with (directory / "gate").open("w") as gate:
+        fcntl.flock(gate, fcntl.LOCK_EX)
+        options = ["--env", "sim", "--nodes", 1, "--nemesis", "none", "--time-limit", 1, "--seeds", "1..4", "--json"]
+        yield [*options, "--workload", directory / "held.py", "--store", directory / "dask"]
+
+
+def wait_for_held_runs(directory: Path, campaign: subprocess.Popen[str]) -> None:
+    eventually("each worker has a run", lambda: len(list(directory.glob("held-*"))) >= 2, DEADLINE_S, campaign)
+
+
 @pytest.mark.slow
 def test_a_worker_that_is_killed_changes_no_verdict(cluster, tmp_path):
     address, (_, *workers) = cluster
-    words = ["campaign", *SHORT, "--seeds", "1..8", "--json", "--store", tmp_path / "dask"]
-    process = started(*words, "--engine", "dask", "--scheduler", address)
-    eventually("two runs have ended", lambda: len(list(tmp_path.glob("dask/*/*/row.json"))) >= 2, DEADLINE_S, process)
-    workers[0].kill()
+    addresses = re.findall(r"Start worker at: +(\S+)", (tmp_path / "dask.log").read_text())
+    with hold_runs(tmp_path) as options:
+        process = started("campaign", *options, "--engine", "dask", "--scheduler", address)
+        wait_for_held_runs(tmp_path, process)
+        workers[0].kill()
+        assert any(worker in line for line in process.stderr for worker in addresses), "the lost worker is named"
     out, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 0, err
-    workers = re.findall(r"Start worker at: +(\S+)", (tmp_path / "dask.log").read_text())
-    assert sum(worker in err for worker in workers) == 1, "the lost worker is named"
     assert sorted((seed, *end) for (_, seed), end in places(summary(out)).items()) == [
-        (seed, "valid", None) for seed in range(1, 9)
+        (seed, "valid", None) for seed in range(1, 5)
     ]
+
+
+@pytest.fixture
+def run_on_worker(tmp_path, monkeypatch):
+    """Return a function that executes one task as a worker does, and returns what the worker sends home."""
+    from splitbrain.harness.campaign.pools import dask
+
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(dask, "_get_worker_processes", lambda: None)
+    monkeypatch.setattr(dask, "identify_code", lambda *_: set())
+
+    def run_on_worker(row):
+        def run_task(task, _):
+            (task.run / "n1").mkdir()
+            (task.run / "n1" / "node.log").write_text("my data is gone")
+            return row
+
+        monkeypatch.setattr(dask, "run_task", run_task)
+        assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
+        return dask.unpack_run(dask.run_remotely(assignment, RunLimits(1.0, 256), False, b"\x80", set()))
+
+    return run_on_worker
+
+
+@pytest.mark.integration
+def test_a_directory_that_cannot_be_removed_costs_no_run(run_on_worker, rows, tmp_path, monkeypatch):
+    def refuse(path):
+        raise OSError(errno.EBUSY, "Device or resource busy")
+
+    (tmp_path / "splitbrain-worker-dead" / "run").mkdir(parents=True)
+    monkeypatch.setattr("shutil.rmtree", refuse)
+    assert run_on_worker(rows("valid")).row.verdict == "valid"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("warning", "keeps"), [("see n1/node.log", "all"), ("no failover", "results")])
+def test_the_log_of_a_valid_run_comes_home_if_a_warning_cites_it(run_on_worker, rows, warning, keeps):
+    returned = run_on_worker(rows("valid", warnings={"topic": warning}))
+    assert returned.row.keeps == keeps
+    assert ("n1/node.log" in returned.files) == (keeps == "all")
 
 
 @pytest.mark.slow
 def test_a_scheduler_that_dies_ends_the_campaign_in_one_line_and_it_can_be_resumed(cluster, tmp_path):
     address, (scheduler, *_) = cluster
-    words = ["campaign", *SHORT, "--seeds", "1..8", "--json", "--store", tmp_path / "dask"]
-    process = started(*words, "--engine", "dask", "--scheduler", address)
-    eventually("two runs have ended", lambda: len(list(tmp_path.glob("dask/*/*/row.json"))) >= 2, DEADLINE_S, process)
-    scheduler.kill()
+    with hold_runs(tmp_path) as options:
+        words = ["campaign", *options]
+        process = started(*words, "--engine", "dask", "--scheduler", address)
+        wait_for_held_runs(tmp_path, process)
+        scheduler.kill()
     out, err = process.communicate(timeout=DEADLINE_S)
     campaign = the_campaign(tmp_path / "dask")
     assert (process.returncode, out) == (2, ""), err
@@ -98,7 +168,7 @@ def test_a_scheduler_that_dies_ends_the_campaign_in_one_line_and_it_can_be_resum
     assert err.splitlines()[-1] == f"splitbrain: the scheduler at {address} is gone; nothing is proven"
     rest = started(*words, "--resume")
     found = summary(rest.communicate(timeout=DEADLINE_S)[0])
-    assert found["counts"]["valid"] == len(places(found)) == 8
+    assert found["counts"]["valid"] == len(places(found)) == 4
 
 
 @pytest.mark.slow
@@ -121,6 +191,7 @@ def test_a_failure_comes_home_whole(splitbrain):
         assert (directory / "results.json").exists()
 
 
+@pytest.mark.integration
 @pytest.mark.filterwarnings("ignore")
 def test_where_no_scheduler_answers_it_is_one_line(splitbrain, monkeypatch):
     from splitbrain.harness.campaign.pools import dask
@@ -135,6 +206,7 @@ def test_where_no_scheduler_answers_it_is_one_line(splitbrain, monkeypatch):
     assert said.startswith("splitbrain: --scheduler tcp://127.0.0.1:1: no scheduler answers")
 
 
+@pytest.mark.integration
 @pytest.mark.filterwarnings("ignore")
 def test_a_scheduler_without_workers_is_one_line(splitbrain, monkeypatch):
     from distributed import LocalCluster

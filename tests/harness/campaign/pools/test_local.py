@@ -55,11 +55,13 @@ def parent_of(pid):
     return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
 
 
+@pytest.mark.integration
 def test_a_run_that_ends_has_its_results(tmp_path, children):
     assert run_process([*SIM, "1"], tmp_path, tmp_path / "store", AMPLE, children).ended == "ended"
     assert (tmp_path / "results.json").exists()
 
 
+@pytest.mark.integration
 def test_a_run_that_is_refused_says_why(tmp_path, children):
     end = run_process(["--env", "cloud"], tmp_path, tmp_path, AMPLE, children)
     assert end.ended == "refused"
@@ -90,6 +92,7 @@ def test_a_run_may_take_no_more_memory_than_the_campaign(tmp_path, monkeypatch, 
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == str((1 << 30, 1 << 30))
 
 
+@pytest.mark.integration
 def test_one_that_takes_too_long_is_ended_with_all_its_children(tmp_path, monkeypatch, children):
     program(
         monkeypatch,
@@ -103,6 +106,7 @@ def test_one_that_takes_too_long_is_ended_with_all_its_children(tmp_path, monkey
     eventually("the child has ended", lambda: not alive(pid), DEADLINE_S)
 
 
+@pytest.mark.integration
 def test_one_that_will_not_end_is_killed(tmp_path, monkeypatch, children):
     monkeypatch.setattr(local, "_GRACE_S", 0.2)
     program(monkeypatch, "import signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN); time.sleep(1000)")
@@ -139,6 +143,7 @@ def child_of(pid):
     return int(Path(f"/proc/{pid}/task/{pid}/children").read_text().split()[0])
 
 
+@pytest.mark.integration
 def test_a_run_does_not_outlive_a_campaign_that_was_killed(tmp_path):
     parent = subprocess.Popen([sys.executable, "-c", _PARENT, str(tmp_path)])
     try:
@@ -173,6 +178,7 @@ resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 """
 
 
+@pytest.mark.integration
 def test_a_run_finds_nothing_that_another_left(tmp_path, monkeypatch, children):
     program(monkeypatch, _LEAVES_TRACES)
     found = []
@@ -212,6 +218,7 @@ def test_a_starter_may_print_while_it_starts(tmp_path, monkeypatch, children):
     assert run_process([], tmp_path, tmp_path, AMPLE, children).last_line == "begun"
 
 
+@pytest.mark.integration
 def test_a_starter_that_was_killed_between_runs_is_replaced(tmp_path, monkeypatch, children):
     program(monkeypatch, "import os, sys; print(os.getppid(), file=sys.stderr)")
     starter = int(run_process([], tmp_path, tmp_path, AMPLE, children).last_line)
@@ -233,6 +240,7 @@ print(threads, *sorted(set(sys.modules) - before - lazy))
 """
 
 
+@pytest.mark.integration
 def test_a_starter_has_one_thread_and_all_modules_of_a_simulated_run(tmp_path):
     command = [sys.executable, "-c", _IMPORTS, "run", *SIM, "1", "--json", "--store", str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)

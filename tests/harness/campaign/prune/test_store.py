@@ -81,6 +81,7 @@ def test_files_of_valid_runs_go_first_then_old_failures_and_never_the_newest_cam
     assert len(list(newest.glob("000-*/results.json"))) == 2
 
 
+@pytest.mark.integration
 def test_what_is_too_old_goes_from_the_catalogue_too(night, splitbrain):
     old, recent, newest = night(40, failed=True), night(20), night(10)
     assert old.name in splitbrain("runs")[1]
@@ -263,6 +264,7 @@ def test_a_deletion_that_was_interrupted_is_completed(night, store, monkeypatch)
     assert not old.exists()
 
 
+@pytest.mark.integration
 def test_a_resumed_campaign_keeps_files_of_a_user_in_its_runs(splitbrain, campaign_of):
     campaign = campaign_of(*SHORT, "--seeds", "1")
     mine = add_files(campaign, *IN_A_CAMPAIGN)
@@ -287,6 +289,7 @@ def test_the_data_of_real_nodes_goes_but_not_what_a_user_added(splitbrain, store
     assert regular_files(store) == set(mine)
 
 
+@pytest.mark.integration
 def test_failures_stay_if_deleting_them_cannot_meet_the_budget(night, store, splitbrain, tmp_path):
     failed, good, _ = night(3, failed=True), night(2), night(1)
     with (store / "core.1234").open("wb") as core:
@@ -337,6 +340,7 @@ def test_a_full_disk_does_not_make_failures_go_first(night, store, monkeypatch):
     assert json.loads((old / "000-1" / "row.json").read_text())["keeps"] == "results"
 
 
+@pytest.mark.integration
 def test_a_campaign_prunes_by_its_plan_but_never_by_a_record(night, splitbrain, store, tmp_path):
     night(9), night(8)
     (tmp_path / "night.toml").write_text("[store]\ndays = 7\n")

@@ -40,6 +40,7 @@ def test_a_run_directory_is_checked_by_its_history(tmp_path: Path) -> None:
     assert run(tmp_path).exit_code == 0
 
 
+@pytest.mark.integration
 def test_a_check_that_crashes_or_is_killed_does_not_affect_those_of_other_files(
     good: Path, bad: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -189,6 +190,7 @@ def test_a_violation_is_drawn_and_a_valid_history_is_not(good: Path, bad: Path, 
     assert picture.read_text().startswith("<svg ")
 
 
+@pytest.mark.integration
 def test_a_file_that_cannot_be_judged_does_not_keep_the_others_from_their_rows(
     good: Path, bad: Path, tmp_path: Path
 ) -> None:
@@ -207,6 +209,7 @@ def test_a_file_that_cannot_be_judged_does_not_keep_the_others_from_their_rows(
     assert table.stdout.splitlines()[-1] == "valid: 1 of 2 histories, 1 not checked"
 
 
+@pytest.mark.integration
 def test_names_that_look_like_markup_are_shown_as_they_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder = tmp_path / "[red]"
     folder.mkdir()
@@ -225,6 +228,7 @@ def test_names_that_look_like_markup_are_shown_as_they_are(tmp_path: Path, monke
         assert f"Key{key}:process0got" in shown
 
 
+@pytest.mark.integration
 def test_a_name_that_is_not_utf_8_is_shown_with_replacements(good: Path) -> None:
     odd = good.rename(os.fsdecode(os.fsencode(good.parent) + b"/odd\xff.jsonl"))
     environment = {**os.environ, "PYTHONUTF8": "1"}
@@ -235,6 +239,7 @@ def test_a_name_that_is_not_utf_8_is_shown_with_replacements(good: Path) -> None
     assert json.loads(done.stdout)["files"][0]["path"].endswith("/odd\ufffd.jsonl")
 
 
+@pytest.mark.integration
 def test_standard_input_and_a_pipe_are_read_once(good: Path) -> None:
     program = f"{shlex.quote(sys.executable)} -m splitbrain check"
     name = shlex.quote(str(good))
@@ -292,6 +297,7 @@ def test_an_initial_value_is_one_of_the_history(tmp_path: Path) -> None:
         assert run(path, "--model", "register", "--init", initial).exit_code == code, (initial, read)
 
 
+@pytest.mark.integration
 def test_that_values_were_split_by_key_is_said_and_can_be_told(tmp_path: Path) -> None:
     path = tmp_path / "keyed.edn"
     path.write_text(READ.replace("nil", "[1 nil]") % "[1 :x]")

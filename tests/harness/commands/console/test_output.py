@@ -154,6 +154,7 @@ def test_keys_from_a_history_are_not_acted_upon(tmp_path: Path) -> None:
         assert ":kill:one" in done.stdout
 
 
+@pytest.mark.integration
 def test_a_name_of_a_file_is_not_acted_upon(tmp_path: Path) -> None:
     done = subprocess.run(
         [*SPLITBRAIN, "check", "\n::error::x\x1b[31m"], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S

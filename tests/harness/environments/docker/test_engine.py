@@ -29,6 +29,7 @@ def hanging(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         yield
 
 
+@pytest.mark.integration
 def test_a_call_that_hangs_fails_at_its_deadline(hanging: None) -> None:
     with pytest.raises(EnvironmentFailure, match=r"^docker: list: "):
         asyncio.run(DockerEngine().call("list", lambda client: client.containers.list(), deadline_s=0.5))
@@ -86,7 +87,9 @@ def test_a_cancelled_caller_waits_for_its_call() -> None:
     asyncio.run(main())
 
 
-def test_a_hanging_engine_is_reported_in_one_line(hanging: None) -> None:
+@pytest.mark.integration
+def test_a_hanging_engine_is_reported_in_one_line(hanging: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(engine, "scale_to_load", lambda seconds: 1)
     reason = engine.why_unavailable()
     assert reason is not None
     assert reason.startswith("no Docker Engine answers at unix:")

@@ -283,6 +283,7 @@ def test_resources_of_an_owner_in_another_pid_namespace_are_kept(
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.leftovers
 @pytest.mark.docker
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
@@ -391,6 +392,7 @@ def test_an_unconfirmed_request_keeps_the_ledger(echo: System, monkeypatch: pyte
 
 @pytest.mark.docker
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_an_interrupted_teardown_completes(number: signal.Signals, tmp_path: Path) -> None:
     """The signal arrives when the logs have been fetched, which is the last step before the teardown."""

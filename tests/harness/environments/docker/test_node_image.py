@@ -64,6 +64,7 @@ def test_the_installed_library_is_used_for_a_compatible_python() -> None:
     assert not any(path.endswith(".pyc") for path in files)
 
 
+@pytest.mark.integration
 def test_the_wheel_contains_the_packages_and_the_files_for_images(tmp_path: Path) -> None:
     build = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(tmp_path)]
     subprocess.run(build, cwd=ROOT, check=True, capture_output=True, timeout=120)

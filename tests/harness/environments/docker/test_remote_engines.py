@@ -73,6 +73,7 @@ def asked(tmp_path, monkeypatch):
         server.shutdown()
 
 
+@pytest.mark.integration
 def test_frames_arrive_although_tls_has_buffered_them(asked):
     async def talk():
         start = partial(execution.ExecChannel, container="n1", command=["cat"])
@@ -83,11 +84,13 @@ def test_frames_arrive_although_tls_has_buffered_them(asked):
     assert asyncio.run(talk()) == [b"hello\n", b"again"]
 
 
+@pytest.mark.integration
 def test_podman_pulls_without_asking_a_registry_first(asked):
     asyncio.run(require_image(engine.DockerEngine(), print, "debian"))
     assert "/images/create" in asked
 
 
+@pytest.mark.integration
 def test_a_subnet_that_podman_finds_taken_is_passed_over(asked):
     create = partial(resources.create_network, run="splitbrain-1", requested=None, internal=True)
     asyncio.run(engine.DockerEngine().call("create a network", create))

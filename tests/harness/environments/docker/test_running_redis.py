@@ -7,7 +7,6 @@ import json
 import os
 import secrets
 import subprocess
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +18,7 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from support import ROOT
 from support.leftovers import on_engine
+from support.preloaded import run_forked
 from support.real_runs import assert_correct_under_faults
 
 if TYPE_CHECKING:
@@ -87,9 +87,7 @@ def test_a_run_leaves_a_running_cluster_as_it_was(cluster: Cluster, tmp_path: Pa
     command = ["run", "--env", "attach", "--hosts", hosts, "--system", str(EXAMPLE / "running_redis.py")]
     command += ["--nemesis", "partition,kill,pause", "--interval", "3", "--time-limit", "10", "--seed", "1"]
     command += ["--directory", str(tmp_path / "run")]
-    done = subprocess.run(
-        [sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=DEADLINE_S
-    )
+    done = run_forked(*command, timeout=DEADLINE_S)
     assert done.returncode in (0, 2), done.stdout + done.stderr
     results = (tmp_path / "run" / "results.json").read_text()
     assert_correct_under_faults(results)

@@ -65,6 +65,7 @@ def test_the_exit_code_is_that_of_the_command(script: str, code: int) -> None:
     assert namespaces.reexecute(["sh", "-c", script]) == code
 
 
+@pytest.mark.integration
 def test_a_process_knows_whether_it_is_inside() -> None:
     ask = "from splitbrain.harness.environments.local.namespaces import is_inside; exit(42 if is_inside() else 1)"
     assert namespaces.reexecute([sys.executable, "-c", ask]) == 42
@@ -85,6 +86,7 @@ def test_the_network_is_private_with_loopback_up() -> None:
     assert namespaces.reexecute([sys.executable, "-c", ask, here]) == 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signals_are_forwarded_to_the_command(number: signal.Signals) -> None:
     name = number.name.removeprefix("SIG")
@@ -97,6 +99,7 @@ def test_signals_are_forwarded_to_the_command(number: signal.Signals) -> None:
         assert outer.wait(timeout=DEADLINE_S) == 33
 
 
+@pytest.mark.integration
 def test_a_command_killed_by_a_signal_has_the_exit_code_of_a_shell() -> None:
     with started("sh", "-c", "echo ready; exec sleep 600") as outer:
         assert line(outer) == "ready"
@@ -104,6 +107,7 @@ def test_a_command_killed_by_a_signal_has_the_exit_code_of_a_shell() -> None:
         assert outer.wait(timeout=DEADLINE_S) == 128 + signal.SIGTERM
 
 
+@pytest.mark.integration
 def test_killing_the_outer_process_kills_everything_inside() -> None:
     token = uuid.uuid4().hex
     script = f"setsid sh -c 'trap \"\" TERM HUP; sleep 600' {token} & echo ready; sleep 600"
@@ -115,6 +119,7 @@ def test_killing_the_outer_process_kills_everything_inside() -> None:
     eventually("nothing is left", lambda: not processes_with(token), DEADLINE_S)
 
 
+@pytest.mark.integration
 def test_nothing_outlives_the_command() -> None:
     token = uuid.uuid4().hex
     assert namespaces.reexecute(["sh", "-c", "setsid sleep 600 & exit 0", token]) == 0
@@ -149,6 +154,7 @@ def as_nobody(copy: Path, code: str, *prefix: str) -> subprocess.CompletedProces
     )
 
 
+@pytest.mark.integration
 def test_it_works_without_root(readable_copy: Path) -> None:
     code = (
         "import sys; from splitbrain.harness.environments.local import namespaces\n"
@@ -172,6 +178,7 @@ sys.exit(5)
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("preparation", "outcome"),
     [
@@ -188,6 +195,7 @@ def test_a_process_enters_without_a_second_start_if_it_can(readable_copy: Path, 
 SWITCH_USER = "chown 65534 file && setpriv --reuid=65534 --regid=65534 --groups=1 id -u"
 
 
+@pytest.mark.integration
 def test_root_can_switch_to_any_user(tmp_path: Path) -> None:
     if os.geteuid() != 0 or not has_other_users():
         pytest.skip("only the machine's root has all ids")
@@ -242,6 +250,7 @@ print(*(name for _, name in socket.if_nameindex()))
 '''
 
 
+@pytest.mark.integration
 def test_nodes_have_networks_and_addresses_of_their_own_without_root(readable_copy: Path) -> None:
     code = (
         "import sys; from splitbrain.harness.environments.local import namespaces\n"

@@ -50,30 +50,38 @@ def test_an_exception_of_a_task_ends_the_run_after_main_has_tidied_up(runtime):
 def test_tasks_that_break_one_after_the_other_do_not_cut_short_the_tidying_up(runtime):
     """On a full disk each of several workers fails to record its operation."""
     tidied = []
+    tidying = asyncio.Event()
+    broken_tasks = asyncio.Queue()
 
-    async def broken(seconds):
-        await runtime.sleep(seconds)
-        raise LookupError(f"after {seconds} s")
+    async def broken(number):
+        if number:
+            await tidying.wait()
+        broken_tasks.put_nowait(asyncio.current_task())
+        raise LookupError(f"task {number}")
 
     async def main():
-        for seconds in (0, 0.01, 0.02):
-            runtime.spawn(broken(seconds))
+        for number in range(3):
+            runtime.spawn(broken(number))
         try:
             await runtime.sleep(FOR_EVER_S)
         finally:
-            await runtime.sleep(0.05)
+            tidying.set()
+            await asyncio.wait([await broken_tasks.get() for _ in range(3)])
             tidied.append("main")
 
-    with pytest.raises(LookupError, match="after 0 s"):
+    with pytest.raises(LookupError, match="task 0"):
         runtime.run(main)
     assert tidied == ["main"]
 
 
 def test_what_breaks_after_a_signal_does_not_cut_short_the_tidying_up(runtime):
     tidied = []
+    tidying = asyncio.Event()
+    broken_tasks = asyncio.Queue()
 
     async def broken():
-        await runtime.sleep(0.01)
+        await tidying.wait()
+        broken_tasks.put_nowait(asyncio.current_task())
         raise LookupError("late")
 
     async def main():
@@ -82,7 +90,8 @@ def test_what_breaks_after_a_signal_does_not_cut_short_the_tidying_up(runtime):
         try:
             await runtime.sleep(FOR_EVER_S)
         finally:
-            await runtime.sleep(0.05)
+            tidying.set()
+            await asyncio.wait([await broken_tasks.get()])
             tidied.append("main")
 
     with pytest.raises(LookupError, match="late"):

@@ -80,6 +80,7 @@ def test_a_missing_program_is_a_failure() -> None:
         asyncio.run(run_program("no-such-program", deadline_s=30))
 
 
+@pytest.mark.integration
 def test_a_missed_deadline_kills_the_program_and_its_children(tmp_path: Path) -> None:
     script = f"sleep 600 & echo $! >{tmp_path}/child; wait"
     with pytest.raises(EnvironmentFailure, match=r"^sh did not finish within 1 s$"):

@@ -109,6 +109,7 @@ def delays_ms(traffic):
     }, shaped
 
 
+@pytest.mark.integration
 def test_delay_and_jitter():
     late, wire = delays_ms(Traffic(delay_ms=50, jitter_ms=10))
     assert 40 <= min(late.values()) < 41
@@ -150,6 +151,7 @@ def test_reordering():
     assert overtaken > 500
 
 
+@pytest.mark.integration
 def test_a_rate_spaces_packets_and_a_full_queue_drops_them():
     """A packet of 800 bits a millisecond is 800 kbit/s; at half of that every second one finds no place."""
     wire = carried(Traffic(rate_kbit=400), count=6000)

@@ -420,7 +420,9 @@ def test_a_lost_connection_fails_every_operation_until_reconnected(machine: Mach
     async def test(connection: SshConnection) -> None:
         channel = await connection.open_channel("cat")
         running = asyncio.create_task(connection.run("sleep", "60", deadline_s=60))
-        await connection.open_channel("sh", "-c", _END_SESSION)
+        # If it killed the server at once, its own start might be what fails.
+        killer = await connection.open_channel("sh", "-c", f"read line\n{_END_SESSION}")
+        killer.send(b"\n")
         with pytest.raises(OSError, match="the connection was lost"):
             await asyncio.to_thread(channel.receive)
         with pytest.raises(OSError, match=r"."):

@@ -54,6 +54,7 @@ def test_a_file_is_parsed_like_a_list(
     assert parse_ssh_hosts(str(file)) == named
 
 
+@pytest.mark.integration
 @given(st.text(max_size=30))
 def test_invalid_hosts_are_a_usage_error_of_one_line(text: str) -> None:
     try:

@@ -88,6 +88,7 @@ def test_a_strike_that_does_nothing_makes_the_run_inconclusive(kind, action, mon
     assert "had no effect" in run.reason
 
 
+@pytest.mark.integration
 def test_without_a_record_it_is_skipped_with_all_and_missing_if_named(monkeypatch):
     monkeypatch.setattr(SimEnvironment, "follow", lambda *_: None)
     named = simulate(seed=1, **SMALL, nemesis="events")
@@ -111,6 +112,7 @@ def test_strikes_end_within_the_time_limit(seed):
     assert max(window.end_ns for window in run.schedule) < 2e9
 
 
+@pytest.mark.integration
 def test_a_strike_of_a_schedule_can_be_aimed_anew():
     first, *_ = simulate(seed=1, **SMALL, nemesis="events:pause:commit").schedule
     (row,) = strikes(simulate(seed=2, **SMALL, schedule=[replace(first, resolved=None)]))

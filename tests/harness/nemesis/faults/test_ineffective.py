@@ -122,12 +122,15 @@ def inconclusive(results, fault):
     return all(row.evidence is None for row in results.faults)
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", sweep(range(20), 3))
 @pytest.mark.parametrize("kind", [StrayRuleSim, TooLateSim, UnreadClockSim], ids=lambda kind: kind.__name__)
 def test_a_simulated_fault_that_does_nothing_makes_the_run_inconclusive(kind, seed, tmp_path):
     assert inconclusive(judged(kind, tmp_path, seed, 4.0), FAULT_OF[kind])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", sweep(range(5), 2))
 def test_a_fault_that_is_done_to_one_node_of_several_makes_the_run_inconclusive(seed, tmp_path):
     results = judged(OneClockSim, tmp_path, seed, 4.0, "clock:offset:all")

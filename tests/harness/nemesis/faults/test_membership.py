@@ -167,6 +167,7 @@ def test_a_restarted_node_is_back_within_an_instant_and_can_be_hit_by_others(sim
     simulated(test)
 
 
+@pytest.mark.integration
 def test_a_run_with_restarts_ends_with_one_of_all_nodes_before_the_last_reads(tmp_path):
     from splitbrain.harness.definition import define
     from splitbrain.harness.options import Options

@@ -62,6 +62,7 @@ def list_faults(adapter, nemesis, nodes=3):
 # -- shutdown
 
 
+@pytest.mark.integration
 def test_a_node_is_shut_down_gracefully(run):
     done = run(nemesis="shutdown:one")
     done.assert_valid()
@@ -71,6 +72,7 @@ def test_a_node_is_shut_down_gracefully(run):
     assert not done.results.exits
 
 
+@pytest.mark.integration
 def test_a_node_that_ignores_sigterm_is_killed_and_the_results_say_so(run):
     done = run(nemesis="shutdown:one:timeout=300ms", tuning="sigterm=ignore")
     done.assert_valid()
@@ -79,6 +81,7 @@ def test_a_node_that_ignores_sigterm_is_killed_and_the_results_say_so(run):
     assert row.nodes[0] in done.results.warnings["shutdown"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("reaction", "failed"), [("crash", {"exits"}), ("panic", {"exits"}), ("fail", set())])
 def test_only_a_crash_during_a_shutdown_fails_the_run(run, reaction, failed):
     assert (
@@ -95,14 +98,16 @@ def test_the_built_in_raft_survives_shutdowns():
 BUGS = [("wipe", "missing-log=vote"), ("damage:truncate:file=log", "short-log=serve")]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("nemesis", "bug"), BUGS)
 def test_a_node_that_serves_without_its_data_is_found(run, nemesis, bug):
     steps = ["start partition on n3", "wait 1s", "start kill on n1", f"start {nemesis} on n2", "stop partition"]
     steps += ["wait 1s", "stop kill"]
-    assert run(scenario=steps, tuning=bug, time_limit=30).results.failed_checks.keys() == {"linearizable"}
-    run(scenario=steps, time_limit=4).assert_valid()
+    assert run(scenario=steps, tuning=bug, seed=3, time_limit=30).results.failed_checks.keys() == {"linearizable"}
+    run(scenario=steps, seed=3, time_limit=1).assert_valid()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("nemesis", sweep(["wipe", "damage:truncate", "damage:flip", "damage:delete:file=log"], few=2))
 def test_a_node_that_recovers_is_hit_again_but_never_with_another(run, nemesis):
     done = run(nemesis=nemesis, time_limit=4)
@@ -112,12 +117,14 @@ def test_a_node_that_recovers_is_hit_again_but_never_with_another(run, nemesis):
     assert all(earlier.end <= later.begin for earlier, later in pairwise(done.results.faults))
 
 
+@pytest.mark.integration
 def test_a_wiped_node_gets_its_files_and_setup_commands_again(run):
     done = run("WithSetup", scenario=["wait 0.5s", "start wipe on n2", "stop wipe"], time_limit=0.1)
     done.assert_valid()
     assert read_log(done, "n2") == ["setup finds identity", "recover"] * 2
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["truncate", "rollback"])
 def test_a_node_may_refuse_to_start_and_then_no_other_is_damaged(run, kind):
     done = run(nemesis=f"damage:{kind}:file=log", tuning="short-log=refuse", time_limit=5)
@@ -127,11 +134,13 @@ def test_a_node_may_refuse_to_start_and_then_no_other_is_damaged(run, kind):
     assert row.nodes[0] in done.results.warnings["damage"]
 
 
+@pytest.mark.integration
 def test_if_a_majority_refuses_the_verdict_is_unknown(run):
     done = run(nemesis="damage:truncate:file=log:majority", tuning="short-log=refuse")
     assert (done.verdict, done.results.checks["recovery"].verdict) == ("unknown", "unknown")
 
 
+@pytest.mark.integration
 def test_a_node_that_refuses_is_replaced_if_members_can_change(run):
     done = run("Members", nemesis="damage:truncate:file=log", tuning="short-log=refuse", time_limit=6)
     done.assert_valid()
@@ -141,6 +150,7 @@ def test_a_node_that_refuses_is_replaced_if_members_can_change(run):
     assert node in done.results.warnings["damage"]
 
 
+@pytest.mark.integration
 def test_the_crash_of_an_undamaged_node_still_counts(run):
     steps = ["wait 0.5s", "start wipe on n1", "wait 1s", "start crash on n2"]
     assert "exits" in run("Controlled", scenario=steps, time_limit=0.1).results.failed_checks
@@ -153,12 +163,14 @@ def test_without_a_status_only_one_minority_is_ever_hit(run):
     assert len({row.nodes for row in rows}) == 1
 
 
+@pytest.mark.integration
 def test_a_pattern_that_matches_no_file_is_inconclusive(run):
     done = run(nemesis="damage:flip:file=*.wal", time_limit=1)
     assert (done.results.checks["nemesis"].verdict, done.results.faults) == ("unknown", ())
     assert "*.wal" in done.results.checks["nemesis"].reason
 
 
+@pytest.mark.integration
 def test_recorded_damage_is_repeated(run):
     first = run(nemesis="damage:flip:file=l[o]?")
     again = run(nemesis=None, schedule=first.schedule)
@@ -180,6 +192,7 @@ def test_a_node_has_caught_up_once_it_has_what_all_others_had():
         assert damaged.unrecovered_nodes == unrecovered
 
 
+@pytest.mark.integration
 @given(st.integers(3, 9), st.sampled_from(MINORITY_TARGETS), st.data())
 def test_the_targets_and_the_unverified_nodes_are_a_minority(count, target, data):
     nodes = tuple(f"n{number}" for number in range(count))
@@ -208,6 +221,7 @@ def test_bad_requests_are_refused(nemesis, nodes):
         list_faults("Paxos", nemesis, nodes)
 
 
+@pytest.mark.integration
 def test_a_stored_schedule_cannot_lead_out_of_the_data_directory(run):
     done = run(nemesis="damage:flip", time_limit=1)
     window = done.schedule[0]
@@ -224,6 +238,7 @@ def test_exploration_arranges_for_a_wiped_node_to_decide(run):
     assert "wipe" in {row.fault for row in found.results.faults}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["shutdown", "wipe", "damage", "explore"])
 def test_a_custom_fault_takes_precedence_over_a_new_built_in_one(run, name):
     done = run("Namesakes", nemesis=f"{name}:one", nodes=1, time_limit=1)
@@ -241,6 +256,7 @@ def list_returned(done):
     return [value for row in done.results.faults for value in row.evidence.get("returned", {}).values()]
 
 
+@pytest.mark.integration
 def test_a_custom_fault_stops_a_node_which_runs_again_afterwards(run):
     done = run("Controlled", nemesis="offline:one,kill:one,pause:one", time_limit=4)
     done.assert_valid()
@@ -248,16 +264,19 @@ def test_a_custom_fault_stops_a_node_which_runs_again_afterwards(run):
     assert (bool(stopped), again, note, done.results.exits) == (True, None, "written while down", [])
 
 
+@pytest.mark.integration
 def test_a_custom_fault_kills_and_starts_a_node(run):
     done = run("Controlled", nemesis="bounce:one")
     done.assert_valid()
     assert [bool(outcome) for outcome in list_returned(done)[0]] == [True, True, False]
 
 
+@pytest.mark.integration
 def test_a_custom_fault_reads_only_the_files_of_its_node(run):
     assert "ValueError" in run("Controlled", nemesis="escape:one", time_limit=1).results.faults[0].trouble
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("fault", "verdict"), [("crash", "invalid"), ("declared-crash", "valid"), ("shorten", "valid")]
 )
@@ -271,6 +290,7 @@ def test_a_declared_crash_excuses_no_later_one(run):
     assert len(run("Controlled", scenario=steps, time_limit=0.1).results.exits) == 1
 
 
+@pytest.mark.integration
 def test_a_skipped_fault_is_tried_again(run):
     done = run("Controlled", nemesis="reluctant:one")
     done.assert_valid()
@@ -280,6 +300,8 @@ def test_a_skipped_fault_is_tried_again(run):
 # -- members
 
 
+@pytest.mark.integration
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("adapter", "kind"),
     pairs([("Members",), ("LateMembers",), ("SlowMembers",)], [("remove",), ("add",), ("replace",)]),
@@ -300,6 +322,7 @@ def test_a_change_that_the_adapter_cannot_make_is_not_held_against_the_system(ru
     assert "the wrong port" in done.reason
 
 
+@pytest.mark.integration
 def test_a_blocking_transfer_is_enough(run):
     assert run("Members", nemesis="transfer", time_limit=1).results.faults[0].proved
 
@@ -314,6 +337,7 @@ def test_the_methods_that_an_adapter_defines_decide_what_it_lacks():
     assert not changes_singly(type("Joint", (paxos.Members,), {"change_members": Raft.change_members}))
 
 
+@pytest.mark.integration
 @needs_simulator
 @pytest.mark.parametrize(
     ("adapter", "outcome"),

@@ -49,6 +49,7 @@ def read_versions(run_directory: Path, node: str) -> list[str]:
     return [line for line, before in zip(lines, ["", *lines], strict=False) if line != before]
 
 
+@pytest.mark.rotated
 @pytest.mark.local
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "pause", "restart"])

@@ -258,6 +258,7 @@ def test_a_baseline_is_written_accepted_and_said(splitbrain, broken):
     assert (code, out.splitlines()[-1].partition(":")[0]) == (0, "gate passed")
 
 
+@pytest.mark.integration
 def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(splitbrain, broken, tmp_path):
     first = Signature(**json.loads(next(broken.glob("0*/row.json")).read_text())["legacy_signatures"][0])
     old = [AcceptedFailure(first, "issue 7"), AcceptedFailure(Signature("recovery", "liveness"), "issue 8")]
@@ -278,6 +279,7 @@ def test_a_baseline_that_cannot_be_written_is_one_line(splitbrain, broken):
     assert "name a writable file" in err
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("content", "said"),
     [

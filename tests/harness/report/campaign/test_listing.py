@@ -101,6 +101,7 @@ def test_a_seed_that_a_new_version_of_the_system_fixes_is_not_flaky(rows):
     assert count_flaky([rows("invalid", seed=1, **OWN), rows(seed=1, **{**OWN, "system_version": "kv-2"})]) == (0, 0)
 
 
+@pytest.mark.integration
 def test_a_running_campaign_explains_a_failure_once_also_with_its_gate(splitbrain):
     code, out, err = splitbrain("campaign", *BROKEN_TWICE, "--gate")
     assert (code, err.count("not linearizable"), out.count(out.partition("2 x ")[2].partition("\n")[0])) == (1, 1, 1)

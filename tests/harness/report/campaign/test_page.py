@@ -91,6 +91,7 @@ def test_its_links_lead_to_pages_that_exist_or_to_files(night: CampaignHistory) 
     assert f'href="/x/{run.run}"' in render_campaign_page(night, link=lambda path: f"/x/{path}")
 
 
+@pytest.mark.integration
 def test_a_browser_finds_nothing_wrong_with_it(browser: Browser, night: CampaignHistory, tmp_path: Path) -> None:
     path = tmp_path / "report.html"
     path.write_text(render_campaign_page(night))

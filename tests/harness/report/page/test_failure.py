@@ -57,6 +57,7 @@ def assert_agreement(violation: Violation) -> None:
         assert "not drawn cannot explain it" in section
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("first_seed", [0, 400, 800])
 def test_the_text_agrees_with_the_picture(first_seed: int) -> None:
     histories = (made(Random(seed), seed, 12) for seed in range(first_seed, first_seed + 400))

@@ -101,6 +101,7 @@ def test_an_earlier_violation_is_shown_and_suggested(executed_twice):
     assert [table.time_s for table in read_diagram(run).states] == [earlier.time_s, followed.time_s]
 
 
+@pytest.mark.integration
 def test_a_forgotten_vote_is_marked_beside_the_state_before_the_restart(tmp_path):
     schedule = [fault("kill", 100, 200, target="one")]
     summary, run = save_as_shrunk(tmp_path, "invariants", mutant="E1", time_limit=0.4, schedule=schedule, **SMALL)
@@ -112,6 +113,7 @@ def test_a_forgotten_vote_is_marked_beside_the_state_before_the_restart(tmp_path
     assert not summary.notes
 
 
+@pytest.mark.integration
 def test_a_liveness_failure_shows_what_repeats(tmp_path):
     """The next leader never commits the last write. The writes before it make the diagram too long to show in full."""
     writes = [{**WRITE, "time_ns": 4 * number * MS, "value": number} for number in range(60)]
@@ -127,6 +129,7 @@ def test_a_liveness_failure_shows_what_repeats(tmp_path):
     assert diagram.rows[-1].kind == "violation"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("tuning", ["snapshot-entries=20", "reads=lease"])
 def test_recording_does_not_change_a_run(tmp_path, tuning):
     test = define_case(seed=3, nemesis="all", time_limit=4, rate=30, tuning=tuning)

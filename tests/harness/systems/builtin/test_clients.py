@@ -58,6 +58,7 @@ def test_a_missing_stream_of_nats_is_not_a_missing_key(nats_node, operation):
         call_nats(nats_node, *operation)
 
 
+@pytest.mark.integration
 def test_direct_reads_and_writes_of_nats_fail_without_a_stream(nats_node):
     from nats.errors import NoRespondersError
     from nats.js.errors import NoStreamResponseError

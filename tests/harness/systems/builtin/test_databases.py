@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.systems import SYSTEMS
+from support.preloaded import run_forked
 from support.sweeps import sweep
 
 DATABASES = {
@@ -48,7 +48,7 @@ def start(system, env, directory, *options):
         pytest.skip(reason)
     command = ["run", "--system", system, "--env", env, "--nodes", "3", "--directory", str(directory), *options]
     # The first run in Docker builds an image with the database, which takes minutes on a busy machine.
-    return subprocess.run([sys.executable, "-m", "splitbrain", *command], capture_output=True, text=True, timeout=680)
+    return run_forked(*command, timeout=680)
 
 
 def run(system, env, directory, *options):
@@ -121,6 +121,7 @@ def test_libfaketime_refuses_a_go_program_with_the_reason(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.docker
+@pytest.mark.rotated
 @pytest.mark.waits
 @pytest.mark.parametrize("system", DATABASES)
 def test_a_database_holds_under_all_faults_in_containers(system, tmp_path):
@@ -134,6 +135,7 @@ def test_a_database_holds_under_all_faults_in_containers(system, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(("system", "tuning", "options"), WEAK)
 def test_a_weak_setting_is_caught(system, tuning, options, tmp_path):
     """Clients need some luck, so there are three runs, with seeds that partition early enough."""

@@ -54,6 +54,7 @@ def test_no_adapter_is_imported_until_it_is_used():
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("name", ["raft", "etcd", "redis", "nats"])
 def test_a_subclass_runs(tmp_path, name):
     if name != "raft" and not shutil.which(SYSTEMS[name].program_name):

@@ -203,6 +203,7 @@ def read_tree(root):
     return {str(path.relative_to(root)): path.is_dir() or path.read_bytes() for path in root.rglob("*")}
 
 
+@pytest.mark.integration
 @settings(max_examples=150)
 @given(st.lists(STEPS, max_size=15), st.lists(STEPS, max_size=8), st.booleans(), st.booleans(), st.randoms())
 def test_a_synced_file_survives_whatever_happens_to_the_others(earlier, later, torn, posix, random):

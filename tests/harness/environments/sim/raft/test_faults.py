@@ -221,6 +221,7 @@ def test_an_orderly_stop_on_a_volatile_disk_loses_nothing(simulation):
     assert simulation.run(test) == 0
 
 
+@pytest.mark.integration
 def test_a_slow_server_stands_still_for_its_share_of_the_time(simulation):
     async def test(simulation):
         environment = simulation.environment

@@ -61,6 +61,7 @@ def test_what_arrives_in_one_turn_is_saved_by_one_sync():
     assert sorted(record.node for record in servers.records("save")) == list(NODES)
 
 
+@pytest.mark.integration
 def test_a_few_turns_are_long():
     servers, turns_ns = Servers(), []
 
