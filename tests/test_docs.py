@@ -147,6 +147,7 @@ def total_s(document: Path) -> float:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("document", GUIDES, ids=lambda document: document.name)
 def test_a_guide_can_be_followed(document, tmp_path):
     """Run its blocks in order and in one directory, then its inline commands. A verdict is not a failed command."""
@@ -191,6 +192,7 @@ FOLLOWED = [document for document in DOCUMENTS if document not in TESTED_ELSEWHE
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_the_simulator_guide_finds_shrinks_and_fixes_its_bug(tmp_path):
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     lines = "".join(_BLOCK.findall(SIMULATOR_GUIDE.read_text())).splitlines()
@@ -220,6 +222,7 @@ _NOT_HERE = re.compile(
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.waits
 def test_the_readme_can_be_followed_as_it_is_written(tmp_path):
     """By a shell that knows of splitbrain what the README has told it, and in one directory."""

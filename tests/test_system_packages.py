@@ -37,6 +37,7 @@ ENABLED = "cd /etc/rc3.d; echo enabled: $(ls | grep -E '^S.*(etcd|redis|postgres
 
 @pytest.mark.docker
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.waits
 @pytest.mark.timeout(TIMEOUT_S)
 def test_servers_that_tests_need_never_start_by_themselves() -> None:

@@ -68,6 +68,7 @@ def run_commands(commands: str, directory: Path, exit_code: int) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.waits
 @pytest.mark.timeout(1800)
 def test_the_tutorial_works_as_it_is_written(tmp_path):

@@ -13,11 +13,11 @@ from splitbrain.harness.agent.processes.exec_supervisor import MAX_OUTPUT_BYTES
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
-from support.environment_setup import REAL_FOR_AGENTS, RealGround, run_on_cluster
+from support.environment_setup import REAL, RealGround, run_on_cluster
 from support.gossip import Gossip
 from support.waiting import eventually
 
-pytestmark = pytest.mark.parametrize("ground", REAL_FOR_AGENTS, indirect=True)
+pytestmark = pytest.mark.parametrize("ground", REAL, indirect=True)
 
 COUNT_SLEEPERS = "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -o 'sleep 60[1]' | wc -l"
 

@@ -71,6 +71,7 @@ def test_custom_faults_and_checks_are_recorded_shown_and_replayed(where, request
     assert repeated == {name: row["nodes"] for name, row in first.items()}
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("fault", "reason"),
     [

@@ -10,10 +10,10 @@ from splitbrain.harness.agent.measurements import CpuQuota, DiskCounts, MemoryUs
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Pair
 from splitbrain.harness.errors import EnvironmentFailure
-from support.environment_setup import FOR_AGENTS, NODES
+from support.environment_setup import EVERYWHERE, NODES
 from support.scenario_cluster import Stage, isolated
 
-pytestmark = pytest.mark.parametrize("ground", FOR_AGENTS, indirect=True)
+pytestmark = pytest.mark.parametrize("ground", EVERYWHERE, indirect=True)
 
 Play = Callable[[Callable[[Stage], Awaitable[None]]], None]
 PAIRS = frozenset((source, destination) for source in NODES for destination in NODES if source != destination)

@@ -10,11 +10,11 @@ import pytest
 
 from splitbrain.harness.agent.measurements import ClockShift, DiskLayerState
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment
-from support.environment_setup import REAL_FOR_AGENTS, RealGround, run_on_cluster
+from support.environment_setup import REAL, RealGround, run_on_cluster
 from support.gossip import Gossip
 from support.layers import require_layers
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("ground", REAL_FOR_AGENTS, indirect=True)]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("ground", REAL, indirect=True)]
 
 DAY_S = 86_400
 

@@ -92,6 +92,7 @@ def test_every_fault_works_on_nodes_that_the_run_creates(where, request, tmp_pat
     assert [line for line in log if line.startswith(("joins", "SIGTERM"))] == ["joins: False", "SIGTERM", "joins: True"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("where", ["local", *with_docker("image")])
 def test_a_node_that_ignores_sigterm_is_killed(where, request, tmp_path):
     system = f"{PAXOS}:{'EverythingInImage' if where == 'image' else 'Everything'}"
@@ -124,6 +125,7 @@ def test_damage_survives_a_power_failure_and_the_harness_meets_no_crash_point(lo
     assert not (tmp_path / "run/n1/data/identity").exists()
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("where", "adapter"), [("attach", "Stoppable"), ("service", "StoppableService")])
 @pytest.mark.docker
 def test_nodes_that_existed_before_are_shut_down_but_never_wiped(where, adapter, request, tmp_path):

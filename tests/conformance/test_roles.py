@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from splitbrain.harness.environments.base import Environment
-from support.environment_setup import REAL_FOR_AGENTS, RealGround, run_on_cluster
+from support.environment_setup import REAL, RealGround, run_on_cluster
 from support.scenario_cluster import Stage
 from support.versioned_server import WithRoles
 
-pytestmark = pytest.mark.parametrize("ground", REAL_FOR_AGENTS, indirect=True)
+pytestmark = pytest.mark.parametrize("ground", REAL, indirect=True)
 
 
 async def read_pids(environment: Environment) -> dict[str, int | None]:

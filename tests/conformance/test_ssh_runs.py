@@ -125,6 +125,7 @@ def ledgers() -> list[Path]:
 # -- failures of machines
 
 
+@pytest.mark.rotated
 @pytest.mark.waits
 @pytest.mark.usefixtures("untouched")
 def test_a_silent_machine_ends_the_run_as_unknown(machines: Machines, store: Path) -> None:
@@ -136,6 +137,7 @@ def test_a_silent_machine_ends_the_run_as_unknown(machines: Machines, store: Pat
     assert splitbrain("heal").returncode == 0
 
 
+@pytest.mark.rotated
 @pytest.mark.usefixtures("untouched")
 def test_nodes_survive_lost_connections_and_the_run_continues(machines: Machines, store: Path) -> None:
     with running(machines, store) as harness:
@@ -154,6 +156,7 @@ def boots(store: Path) -> int:
     return sum(trace.count('"kind":"boot"') for trace in traces)
 
 
+@pytest.mark.rotated
 @pytest.mark.waits
 @pytest.mark.usefixtures("untouched")
 def test_a_dead_machine_ends_the_run_and_heal_cleans_it_later(machines: Machines, store: Path) -> None:

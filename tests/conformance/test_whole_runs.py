@@ -99,6 +99,7 @@ def test_a_correct_cluster_is_valid_and_leaves_nothing(environment: str, tmp_pat
         assert things_of(harness) == []
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("environment", [LOCAL_SLOW, DOCKER_SLOW])
 def test_real_nodes_are_struck_after_their_records(environment: str, tmp_path: Path) -> None:
     """On a busy machine a run may be inconclusive, but some strike is proved."""
@@ -124,6 +125,7 @@ def test_an_interrupted_run_cleans_up(environment: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.leftovers
 @pytest.mark.parametrize("environment", [LOCAL_SLOW, DOCKER])
 def test_a_killed_run_leaves_a_readable_directory_and_the_next_run_cleans_up(environment: str, tmp_path: Path) -> None:

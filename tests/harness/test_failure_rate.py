@@ -67,6 +67,7 @@ def test_so_many_runs_are_enough_and_one_less_is_not(failures, rate, confidence)
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("rate", [0.002, 0.01, 0.05])
 def test_the_stated_confidence_holds_in_campaigns_whose_true_rate_is_the_limit(rate):
     """Of 10,000 campaigns of 300 runs the bound is at or above the true rate in 95 % at least, less chance's share."""

@@ -208,6 +208,7 @@ def test_a_fault_passes_only_the_set_ups_in_which_no_defect_matters(tmp_path, fa
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(("fault", "defect"), [("shutdown", "bypass"), ("wipe", "crash"), ("kill", "deaf")])
 def test_each_defect_matters_on_real_nodes(tmp_path, fault, defect):
     assert check_cell(play(tmp_path, fault, defect, "local"), fault, defect)

@@ -96,6 +96,7 @@ def test_sources_without_git_have_the_time_of_their_newest_file(checkout):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_pip_replaces_an_older_version_by_a_wheel_from_an_archive_of_the_sources(checkout, tmp_path):
     version = str(version_of_build(checkout))
     run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", cwd=checkout)

@@ -313,11 +313,8 @@ _LOCAL = pytest.param("local", marks=pytest.mark.local)
 _IN_TURN = [pytest.mark.slow, pytest.mark.rotated]
 _SSH = pytest.param("ssh-namespaces", marks=[pytest.mark.local, *_IN_TURN])
 _PROGRAMS = pytest.param("sim-programs", marks=pytest.mark.slow)
-EVERYWHERE = ["sim", _PROGRAMS, _LOCAL, pytest.param("docker", marks=pytest.mark.docker), _SSH]
+EVERYWHERE = ["sim", _PROGRAMS, _LOCAL, pytest.param("docker", marks=[pytest.mark.docker, *_IN_TURN]), _SSH]
 """The environments as parameters of the fixture `ground`."""
 REAL = EVERYWHERE[2:]
-FOR_AGENTS = ["sim", _PROGRAMS, _LOCAL, pytest.param("docker", marks=[pytest.mark.docker, *_IN_TURN]), _SSH]
-"""The same for tests of what the agents do."""
-REAL_FOR_AGENTS = FOR_AGENTS[2:]
 SSH_CONTAINERS = pytest.param("ssh-containers", marks=[pytest.mark.docker, *_IN_TURN])
 """Machines with disks and accounts of their own, for what concerns those. Faults are the same in all containers."""

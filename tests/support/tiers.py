@@ -45,14 +45,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def _find_resting(items: list[pytest.Item], night: int) -> set[pytest.Item]:
-    """Return the cases whose turn is on another night. Those of each function are dealt out to the nights in order."""
+    """Return the cases whose turn is on another night. Those of each file are dealt out to the nights in order."""
     cases = Counter[str]()
     resting = set()
     for item in items:
         if item.get_closest_marker("rotated") and find_tier(item) == "nightly":
-            function = item.nodeid.partition("[")[0]
-            first_night = crc32(function.encode())  # so that no night gets the first case of every function
-            if (first_night + cases[function] - night) % ROTATION_NIGHTS:
+            file = item.nodeid.partition("::")[0]
+            first_night = crc32(file.encode())  # so that no night gets the first case of every file
+            if (first_night + cases[file] - night) % ROTATION_NIGHTS:
                 resting.add(item)
-            cases[function] += 1
+            cases[file] += 1
     return resting

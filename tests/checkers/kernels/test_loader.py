@@ -23,6 +23,7 @@ print(check(stale, "register", engine="search").verdict, *find_uncompiled())
 """
 
 
+@pytest.mark.rotated
 @pytest.mark.integration
 @pytest.mark.usefixtures("compiled_kernels")
 @pytest.mark.parametrize("count", [200, pytest.param(3000, marks=pytest.mark.slow)])

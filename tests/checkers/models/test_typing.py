@@ -39,6 +39,7 @@ check(History.of_operations([]), several)
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_file_of_a_user_passes_mypy_strict(tmp_path: Path) -> None:
     pytest.importorskip("mypy", reason="checks a file with mypy")
     (tmp_path / "mine.py").write_text(MINE)

@@ -123,6 +123,7 @@ def holds(made, level):
     )
 
 
+@pytest.mark.rotated
 @pytest.mark.integration
 @pytest.mark.parametrize("seeds", [120, pytest.param(2000, marks=pytest.mark.slow)])
 def test_verdicts_agree_with_brute_force(seeds):

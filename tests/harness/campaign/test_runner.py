@@ -199,6 +199,7 @@ def test_what_has_not_ended_is_not_shown(splitbrain, campaign_of):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_killed_at_any_moment_and_resumed_it_is_the_same_campaign(tmp_path):
     """SIGKILL three times on its way: all runs are valid, as `SHORT` is, none is made twice and none is missing."""
     words = ["campaign", *SHORT, "--seeds", "1..8", "--jobs", "2", "--json", "--store"]

@@ -209,6 +209,7 @@ def test_a_node_is_started_again_after_an_expected_abort(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("env", ["local", "sim"])
 def test_an_uncaught_exception_is_invalid_under_faults(tmp_path, env):
     if env == "sim" and (reason := support.why_unavailable()):

@@ -312,6 +312,7 @@ def run_with_habit(directory, habit, options="--nemesis none"):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("habit", ["hang", "exit", "chatter", "twice", "malformed", "retract"])
 def test_a_client_that_misbehaves_causes_no_false_verdict(tmp_path, habit):
     results = run_with_habit(tmp_path, habit)

@@ -82,6 +82,7 @@ def test_the_plan_passes_its_gate(project):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("nemesis", ["compact,kill:role=sidecar", "upgrade"])
 def test_the_optional_code_works(project, nemesis):
     call(["init"])

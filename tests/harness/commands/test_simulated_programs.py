@@ -88,6 +88,7 @@ def list_descendants(pid):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_shrunk_test_fails_until_the_server_is_fixed(splitbrain, tmp_path):
     shutil.copytree(Path(REGISTER).parent, "src")
     system, cut = "src/async_register.py", {"nodes": ["n1", "n2", "n3"], "drops": {"n1": ["n2", "n3"]}}
@@ -228,6 +229,7 @@ def test_a_campaign_may_have_custom_faults_and_log_triggers(splitbrain):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_campaign_shrinks_a_new_failure_and_its_runs_can_be_deleted(splitbrain, failed, monkeypatch):
     monkeypatch.delenv("SPLITBRAIN_NO_SHRINK", raising=False)
     seed = read_artefact(failed).seed

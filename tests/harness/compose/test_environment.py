@@ -54,6 +54,7 @@ def test_the_example_survives_its_faults(example):
     assert re.fullmatch("sha256:[0-9a-f]{64}", results["images"]["kv1"])
 
 
+@pytest.mark.rotated
 def test_a_lost_write_of_the_example_is_found_replayed_and_exported(example):
     options = ("--nemesis", "disk:lose:all", "--interval", 1, "--time-limit", 3)
     results = run_for_results(example, *EXAMPLE, *options, KV_BUG="no-sync")
@@ -66,6 +67,7 @@ def test_a_lost_write_of_the_example_is_found_replayed_and_exported(example):
     assert "invalid: not linearizable" in done.stdout
 
 
+@pytest.mark.rotated
 def test_exploration_crashes_a_node_in_its_first_start(example):
     results = run_for_results(example, *EXAMPLE, "--nemesis", "explore:points-first-start", "--time-limit", 1)
     assert (results["verdict"], any(fault.get("point") for fault in results["faults"])) == ("valid", True), results
@@ -76,6 +78,7 @@ def test_the_example_passes_the_smoke_test(example):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.rotated
 def test_the_smoke_test_finds_data_outside_the_volume(example):
     file = example / "docker-compose.yml"
     file.write_text(file.read_text().replace("kv2:/data", "kv2:/elsewhere"))
@@ -83,6 +86,7 @@ def test_the_smoke_test_finds_data_outside_the_volume(example):
     assert [step["step"] for step in steps if step["outcome"] == "change"] == ["data"]
 
 
+@pytest.mark.rotated
 def test_a_campaign_leaves_the_running_project_of_the_team_alone(tmp_path):
     team = Team(tmp_path / "team")
     team.start()
@@ -108,6 +112,7 @@ def test_a_campaign_leaves_the_running_project_of_the_team_alone(tmp_path):
         assert "building the image" not in (directory / "output.txt").read_text()
 
 
+@pytest.mark.rotated
 def test_the_disk_layer_covers_several_volumes_of_a_node_and_keeps_the_mounts_below(tmp_path):
     team = Team(tmp_path / "team")
     assert_correct(run_for_results(team.directory, "--compose", "compose.yml", *FAULTS))
@@ -139,6 +144,7 @@ class Kv(splitbrain.ComposeSystem):
 STEPS = ["probe", "shutdown", "pause", "slow", "damage:truncate", "wipe", "membership:replace", "upgrade"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("layer", [[], ["disk:lose"]])
 def test_an_adapter_has_the_faults_of_an_image_and_its_own(example, layer):
     dockerfile = example / "Dockerfile"
@@ -190,6 +196,7 @@ def needs(condition):
     return {"depends_on": {"helper": {"condition": f"service_{condition}"}}}
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("node", "helper", "client", "code", "named"),
     [
@@ -218,6 +225,7 @@ def test_a_mistake_gets_one_line_that_names_it(tmp_path, node, helper, client, c
     ]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("policy", "verdict"), [("on-failure", "valid"), ("no", "unknown")])
 def test_a_node_that_exits_is_restarted_as_its_policy_says(tmp_path, policy, verdict):
     every_other_start = "if [ -e /tried ]; then rm /tried; exec sleep 1d; fi; touch /tried; exit 1"
@@ -284,6 +292,7 @@ def write_etcd_project(directory):
     )
 
 
+@pytest.mark.rotated
 def test_etcd_is_linearizable_unless_its_reads_are_serializable(tmp_path):
     write_etcd_project(tmp_path)
     assert_correct(run_for_results(tmp_path, "--compose", "compose.yml", *FAULTS[:2], "--time-limit", 15))

@@ -57,6 +57,7 @@ def play(directory, *steps):
 # -- what `docker compose up` would start
 
 
+@pytest.mark.rotated
 def test_several_files_are_merged_also_in_a_replay(tmp_path):
     write(tmp_path, {"a": server(volumes=["/data"], variables={"DATA": "/data"})})
     (tmp_path / "compose.override.yml").write_text("services: {a: {environment: {SYNC: 'no'}}}")
@@ -66,6 +67,7 @@ def test_several_files_are_merged_also_in_a_replay(tmp_path):
     assert run(tmp_path, "replay", results["run"], *COMPOSE, *override, "--times", 2).returncode == 1
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("base", [{}, {"profiles": ["build"]}], ids=["active", "inactive"])
 def test_an_image_is_based_on_the_current_source_of_another_service(tmp_path, base):
     tag = f"team-{secrets.token_hex(4)}:1"
@@ -90,12 +92,14 @@ def write_formed(directory, line, section=None, **settings):
     write(directory, {"a": node, "form": form}, section=section, volumes={"shared": {}})
 
 
+@pytest.mark.rotated
 def test_clients_wait_for_a_job_in_the_profile_of_the_nodes(tmp_path):
     write_formed(tmp_path, "sleep 3; touch /shared/formed", profiles=["cluster"])
     results = judge(tmp_path, *CALM)
     assert (results["verdict"], results["errors"]) == ("valid", [])
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("end", ["exit 3", "sleep 1d"])
 @pytest.mark.parametrize(("section", "code"), [({}, 0), ({"jobs": ["form"]}, 2)], ids=["guessed", "listed"])
 def test_only_a_listed_job_has_to_succeed(tmp_path, section, code, end):
@@ -105,6 +109,7 @@ def test_only_a_listed_job_has_to_succeed(tmp_path, section, code, end):
     assert " form " in (done.stdout if code else done.stderr).splitlines()[-1]
 
 
+@pytest.mark.rotated
 def test_the_log_of_a_terminal_is_kept_across_containers(tmp_path):
     section = {"fatal_log_patterns": ["^FATAL line$$"], "upgrade_image": find_shell_image()}
     write(tmp_path, {"a": server("echo FATAL line", ["/tmp/data"], tty=True, stop_signal="SIGKILL")}, section=section)
@@ -113,6 +118,7 @@ def test_the_log_of_a_terminal_is_kept_across_containers(tmp_path):
     assert Path(tmp_path, results["run"], "a/node.log").read_bytes() == b"FATAL line\n" * 2
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("fault", "user"), [("clock", "root"), ("clock", "nobody"), ("disk:lose", "nobody")])
 def test_a_line_for_process_1_reaches_the_log(tmp_path, fault, user):
     node = server("(echo FATAL >>/proc/1/fd/1) >/dev/null", user=user)
@@ -120,6 +126,7 @@ def test_a_line_for_process_1_reaches_the_log(tmp_path, fault, user):
     assert list_objections(play(tmp_path, f"start {fault} on a", "wait 1s"))["log-patterns"] == "invalid"
 
 
+@pytest.mark.rotated
 def test_settings_that_compose_does_not_read_back_are_accepted(tmp_path):
     node = server(
         'test "$$(ulimit -c)" = 0',
@@ -132,6 +139,7 @@ def test_settings_that_compose_does_not_read_back_are_accepted(tmp_path):
     assert judge(tmp_path, *CALM)["verdict"] == "valid"
 
 
+@pytest.mark.rotated
 def test_a_hook_prepares_data_that_the_disk_layer_then_covers(tmp_path):
     (tmp_path / "Dockerfile").write_text(f"FROM {find_shell_image()}\n")
     hooks = [{"command": "touch /data/first"}, {"command": "sh -c 'mv /data/first $$DATA/second'"}]
@@ -143,6 +151,7 @@ def test_a_hook_prepares_data_that_the_disk_layer_then_covers(tmp_path):
 # -- partitions
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("section", "verdict"), [({}, "invalid"), ({"reachable": ["proxy"]}, "valid")])
 def test_a_partition_separates_a_node_from_a_helper(tmp_path, section, verdict):
     ping = "while sleep 0.2; do timeout 0.3 bash -c ': </dev/tcp/a/7000' || :; done 2>/dev/null &"
@@ -164,6 +173,7 @@ def write_watchful(directory, peer, reaction):
     write(directory, services, ["a", "b", "c"], {"node_exit_is_failure": True})
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("reaction", "verdict"), [("exit 1", "valid"), ("kill -SEGV $$$$", "invalid")])
 def test_a_node_may_exit_without_its_helper_but_not_crash(tmp_path, reaction, verdict):
     write_watchful(tmp_path, "store", reaction)
@@ -172,6 +182,7 @@ def test_a_node_may_exit_without_its_helper_but_not_crash(tmp_path, reaction, ve
     assert [excuse["used_by"] for excuse in results["excuses"]] == [["exits"] * (verdict == "valid")]
 
 
+@pytest.mark.rotated
 def test_a_helper_that_a_node_does_not_use_excuses_nothing(tmp_path):
     line = "python3 /store.py & sleep 1; while timeout 0.5 bash -c ': </dev/tcp/a/7000'; do sleep 0.1; done; exit 1"
     front = server(variables={"PRIMARY": "a:7000"}, depends_on={"a": {"condition": "service_healthy"}})
@@ -181,6 +192,7 @@ def test_a_helper_that_a_node_does_not_use_excuses_nothing(tmp_path):
     assert (results["checks"]["exits"]["verdict"], results["excuses"]) == ("invalid", [])
 
 
+@pytest.mark.rotated
 def test_every_shape_is_proved_if_nodes_talk_only_to_a_helper(tmp_path):
     front = server(variables={"PRIMARY": "store:7000"})
     write(tmp_path, {"a": front | {"scale": 3}, "store": server(healthcheck=LISTENS)})
@@ -199,6 +211,7 @@ def write_ports(directory, port, **settings):
     write(directory, services, ["a", "b"], {"port": port, "client": client})
 
 
+@pytest.mark.rotated
 def test_each_node_may_have_its_own_port(tmp_path):
     write_ports(tmp_path, {"a": 7001, "b": 7002})
     results = judge(tmp_path, *CALM)
@@ -206,6 +219,7 @@ def test_each_node_may_have_its_own_port(tmp_path):
     assert "a=7001,b=7002" in Path(tmp_path, results["run"], "b/client.log").read_text()
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("settings", "code"), [({"healthcheck": LISTENS}, 254), ({}, 2)])
 def test_a_wrong_port_is_named_with_the_right_one(tmp_path, settings, code):
     write_ports(tmp_path, 7001, **settings)
@@ -213,6 +227,7 @@ def test_a_wrong_port_is_named_with_the_right_one(tmp_path, settings, code):
     assert (done.returncode, ":7002" in (done.stdout if code == 2 else done.stderr).splitlines()[-1]) == (code, True)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("options", "count"), [((), 2), (("--nodes", 4), 3)])
 def test_replicas_are_nodes_that_share_a_name(tmp_path, options, count):
     front = server(variables={"PRIMARY": "a:7000"}, deploy={"replicas": 2})
@@ -225,6 +240,7 @@ def test_replicas_are_nodes_that_share_a_name(tmp_path, options, count):
     assert results["faults"][0]["nodes"] == ["a", *(f"front-{number + 1}" for number in range(count))]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("way", ["file", "directory", "copy", "config"])
 def test_fixed_addresses_work_in_mounted_files(tmp_path, way):
     (tmp_path / "conf").mkdir()
@@ -238,6 +254,7 @@ def test_fixed_addresses_work_in_mounted_files(tmp_path, way):
     assert (judge(tmp_path, *CALM)["verdict"], (tmp_path / "conf/a.sh").read_text()) == ("valid", text)
 
 
+@pytest.mark.rotated
 def test_the_name_of_this_machine_leads_nowhere(tmp_path):
     check = "getent hosts outside host.docker.internal | grep -c '[.]255 ' | grep 2"
     write(tmp_path, {"a": server(check, extra_hosts=["outside:host-gateway"])})
@@ -253,6 +270,7 @@ def write_pair(directory, volumes, data, section=None, sync="no", before=None, h
     return write(directory, services | (helpers or {}), ["a", "b"], section, volumes={"shared": {}})
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("source", "sync"), [("./data", "no"), ("shared", "no"), ("shared", "yes")])
 def test_power_fails_in_the_subdirectories_of_a_shared_mount(tmp_path, source, sync):
     (tmp_path / "data").mkdir()
@@ -263,6 +281,7 @@ def test_power_fails_in_the_subdirectories_of_a_shared_mount(tmp_path, source, s
     assert not [*(tmp_path / "data").iterdir()]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("data", "options", "verdict"),
     [("/data", POWER_FAILURES, "unknown"), ("/data/db", POWER_FAILURES, "unknown"), ("/data", CALM, "valid")],
@@ -272,6 +291,7 @@ def test_nodes_that_share_a_file_are_not_blamed_for_their_copies(tmp_path, data,
     assert judge(tmp_path, *options)["verdict"] == verdict
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize("section", [{"data": ["/data"]}, {}])
 def test_power_fails_in_a_directory_that_the_team_has_filled(tmp_path, section):
     (tmp_path / "node-a").mkdir()
@@ -282,6 +302,7 @@ def test_power_fails_in_a_directory_that_the_team_has_filled(tmp_path, section):
     assert [path.name for path in (tmp_path / "node-a").iterdir()] == ["myid"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("volumes", "data", "before", "expected"),
     [
@@ -316,11 +337,13 @@ def run_project(directory, name, *options):
     return run_for_results(directory, "--compose", PROJECTS / name, "--seed", 1, *options, BASE=find_shell_image())
 
 
+@pytest.mark.rotated
 def test_redis_cluster_is_formed_by_its_job(tmp_path):
     results = run_project(tmp_path, "redis.yml", "--nemesis", "partition,kill", "--time-limit", 20, "--concurrency", 3)
     assert results["verdict"] == "valid", results["reason"]
 
 
+@pytest.mark.rotated
 def test_patroni_fails_over_when_its_leader_loses_etcd(tmp_path):
     (tmp_path / "steps.toml").write_text(
         'steps = ["wait 3s", "start partition on leader", "wait 30s", "stop partition"]'

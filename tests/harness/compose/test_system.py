@@ -427,6 +427,7 @@ def test_the_flag_takes_only_a_compose_file_and_no_other_system(system, compose)
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("marker", "compiler"),
     [("go.mod", "go"), ("Cargo.toml", "cargo"), ("pom.xml", "javac")],

@@ -43,6 +43,7 @@ def test_a_node_that_is_restarted_again_and_again_has_not_recovered(run_project)
     assert list_objections(run_project(nodes)) == {"recovery": "invalid"}
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("helper", "verdict"), [("exit 1", "invalid"), (AFTER_THE_RESTART, "unknown")], ids=["early", "late"]
 )

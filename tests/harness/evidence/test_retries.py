@@ -87,6 +87,7 @@ def test_an_unfixed_point_is_retried_first_and_named_when_it_is_avoided(store):
     assert (point in list_points(later), point in warning, warning in out) == (False, True, True)
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("bug", "is_removed"), [("twins", False), ("identity", True)])
 def test_a_fixed_point_is_forgotten_once_its_last_retry_has_passed(store, is_removed):
     (failure,) = store.edit_failures(passes=9)

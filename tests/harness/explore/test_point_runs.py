@@ -106,6 +106,7 @@ def test_a_scenario_exposes_each_bug(run, bug):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("faults", ["explore:points-service,-disk", "kill:at=unlink.copy:interval=1"])
 def test_the_second_call_at_a_point_is_crashed_and_replayed(run, splitbrain, faults):
     found = run("copies", faults, 200 if "explore" in faults else 12)
@@ -186,6 +187,7 @@ def test_exploration_finds_an_ignored_error(run):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_campaign_can_end_once_no_more_points_are_hit(splitbrain):
     options = "--env local --nodes 1 --nemesis explore:points-first-start,-disk --tuning entries=100000 --time-limit 4"
     summary = splitbrain("campaign", *options.split(), "--seeds", 40, "--until-all-hit")

@@ -24,6 +24,7 @@ def assert_names_directory(results, directory):
     assert directory is None or f"{directory}," in results["reason"]
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("environment", "attributes", "directory"),
     [
@@ -58,6 +59,7 @@ def image():
 
 
 @pytest.mark.docker
+@pytest.mark.rotated
 @pytest.mark.parametrize(
     ("nemesis", "attributes", "directory"),
     [

@@ -249,6 +249,7 @@ def run_pytest(directory, file):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.waits
 def test_a_custom_fault_and_a_custom_check_are_shrunk_and_exported(tmp_path):
     adapter = write_adapter(tmp_path, "faults, checks = [Forget], [Remembers]", FORGETS)

@@ -60,6 +60,7 @@ def changed(run, **definition):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize(("environment", "jobs"), [("sim", 1), ("docker", 2)])
 def test_a_failure_becomes_a_small_test_that_needs_each_fault_and_the_bug(failed, environment, jobs):
     code, found = shrink(changed(failed, environment=environment), "--jobs", jobs, "--pytest", "test_small.py")

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.slow
 OPTIONS = "--nemesis partition:one --interval 5 --time-limit 10 --seed 1 --tuning reads="
 
 
+@pytest.mark.rotated
 @pytest.mark.parametrize(("reads", "verdict"), [("strict", "valid"), ("weak", "invalid")])
 def test_galera(tmp_path, reads, verdict):
     if not os.path.exists("/usr/lib/galera/libgalera_smm.so"):
@@ -58,6 +59,7 @@ def test_mysql(tmp_path, isolation, verdict):
     assert results["verdict"] == verdict, results["reason"]
 
 
+@pytest.mark.rotated
 @pytest.mark.timeout(800)
 def test_rabbitmq(tmp_path):
     if not os.path.exists("/usr/lib/rabbitmq/bin/rabbitmq-server"):

@@ -41,6 +41,7 @@ def test_the_marked_test_passes_for_each_seed(tried):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_and_fails_with_the_bug_that_is_named(tried):
     assert '`mutant="Q1"`' in TEXT
     result = tried(MARKER.replace("nodes=3,", 'nodes=3, mutant="Q1",'))
@@ -55,6 +56,7 @@ def test_the_property_holds_where_warnings_are_errors(pytester):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_the_property_holds_and_with_the_bug_shrinks_to_one_fault(tried):
     tried(PROPERTY.replace("max_examples=50", "max_examples=5")).assert_outcomes(passed=1)
     broken = PROPERTY.replace("time_limit=4,", 'time_limit=4, mutant="Q1",')

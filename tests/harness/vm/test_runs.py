@@ -43,11 +43,13 @@ def call(code, *words):
     return json.loads(out) if out else err
 
 
+@pytest.mark.rotated
 def test_the_test_of_determinism_notices_a_qemu_that_races():
     assert machine.is_deterministic()
     assert not all(machine.is_deterministic("shift=0,sleep=off") for _ in range(30))
 
 
+@pytest.mark.rotated
 def test_a_native_failure_becomes_one_that_replays_from_a_new_image_and_can_be_inspected(tmp_path, monkeypatch):
     native = call(1, "run", "--env", "local", *POWER, "--time-limit", 3, "--rate", 60, "--seed", 1)["run"]
     spent = call(2, "replay", native, *SYSTEM, "--env", "vm", "--wall", 1)
@@ -72,6 +74,7 @@ def test_a_native_failure_becomes_one_that_replays_from_a_new_image_and_can_be_i
     shutil.rmtree("cache")
 
 
+@pytest.mark.rotated
 def test_seeds_differ_and_a_replay_with_other_input_says_so(monkeypatch):
     call(0, "campaign", "--env", "vm", *CALM, "--seeds", "1..2", "--jobs", 1)
     digests = {json.loads(path.read_text())["digest"] for path in Path("store").rglob("results.json")}
@@ -86,6 +89,7 @@ def test_seeds_differ_and_a_replay_with_other_input_says_so(monkeypatch):
     assert not call(2, "replay", "run", *SYSTEM, "--at", end_s, "--exec", "true")["is_prefix"]
 
 
+@pytest.mark.rotated
 def test_a_scenario_with_a_client_process_runs_for_pytest_and_leaves_this_machine_alone(tmp_path):
     shutil.copy(ROOT / "tests/support/line_client.py", "client.py")
     options = {"client": "python3 client.py .", "scenario": ["wait 300ms"], "time_limit": 0.3, "concurrency": 2}
@@ -95,6 +99,7 @@ def test_a_scenario_with_a_client_process_runs_for_pytest_and_leaves_this_machin
     assert sorted(os.listdir()) == ["client.py", "store"]  # the client keeps its registers in this directory
 
 
+@pytest.mark.rotated
 def test_a_file_that_the_guest_lacks_is_named_and_not_blamed_on_the_system(tmp_path, monkeypatch):
     (tmp_path / "plugin").touch()
     monkeypatch.setenv("GUEST_ACTION", f"open('{tmp_path}/plugin')")

@@ -196,6 +196,7 @@ EFFECTS = [
 ]
 
 
+@pytest.mark.rotated
 @pytest.mark.local
 @pytest.mark.slow
 @pytest.mark.parametrize("effect", EFFECTS, ids=lambda effect: effect.__name__)
@@ -206,6 +207,7 @@ def test_between_two_addresses_of_the_namespace(effect: Callable[[Run], None]) -
 
 @pytest.mark.docker
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_between_two_containers() -> None:
     """Each effect is measured in the namespace; here it matters that a queue and a rule are possible."""
     with two_containers() as run:

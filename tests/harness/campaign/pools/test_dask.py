@@ -153,6 +153,7 @@ def test_the_log_of_a_valid_run_comes_home_if_a_warning_cites_it(run_on_worker, 
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_scheduler_that_dies_ends_the_campaign_in_one_line_and_it_can_be_resumed(cluster, tmp_path):
     address, (scheduler, *_) = cluster
     with hold_runs(tmp_path) as options:
@@ -295,6 +296,7 @@ def write_project(directory: Path) -> Path:
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 @pytest.mark.parametrize("edited", [*PROJECT, "notes.txt"])
 def test_a_worker_runs_a_task_only_with_the_campaigns_files(tmp_path, monkeypatch, edited):
     from splitbrain.harness.campaign.pools import dask
@@ -313,6 +315,7 @@ def test_a_worker_runs_a_task_only_with_the_campaigns_files(tmp_path, monkeypatc
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_campaign_refuses_a_worker_with_another_server_and_resumes_once_that_is_fixed(cluster, tmp_path):
     adapter = (
         f"import pathlib, runpy\nclass Kv(runpy.run_path({str(SUPPORT / 'single_server.py')!r})['SingleServer']):\n"

@@ -138,6 +138,7 @@ def test_a_fault_that_is_done_to_one_node_of_several_makes_the_run_inconclusive(
     assert " was only partly effective: no evidence at n2, n3 (clock:" in results.reason
 
 
+@pytest.mark.rotated
 @pytest.mark.local
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [StrayRule, TooLate, UnreadClock], ids=lambda kind: kind.__name__)

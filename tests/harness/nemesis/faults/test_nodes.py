@@ -337,6 +337,7 @@ def test_the_methods_that_an_adapter_defines_decide_what_it_lacks():
     assert not changes_singly(type("Joint", (paxos.Members,), {"change_members": Raft.change_members}))
 
 
+@pytest.mark.rotated
 @pytest.mark.integration
 @needs_simulator
 @pytest.mark.parametrize(

@@ -126,6 +126,7 @@ def test_a_wrong_adapter_gets_one_line(method: str, answer: object, message: str
 
 @pytest.mark.docker
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_an_image_can_have_setup_commands_roles_and_a_second_image(tmp_path: Path) -> None:
     old_image = asyncio.run(ensure_node_image(DockerEngine(), print, None))
     on_engine(lambda client: client.api.tag(old_image, "splitbrain-test-upgraded", "latest"))

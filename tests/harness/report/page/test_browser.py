@@ -135,6 +135,7 @@ def test_it_is_accessible(browser: Browser, path: Path, scheme: Literal["light",
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_fifty_thousand_operations_fit_in_five_megabytes() -> None:
     command = [sys.executable, "benchmarks/report.py", "--operations", "50000", "--times", "1"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300, check=True)

@@ -74,6 +74,7 @@ def test_a_database_holds_in_a_partition(system, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_etcd_has_the_faults_of_its_jepsen_suite(tmp_path):
     faults = ["membership", "transfer", "compact", "defrag", "shutdown"]
     options = ["--nemesis", ",".join(faults), "--interval", "3", "--time-limit", "30", "--seed", "1"]
