@@ -8,9 +8,9 @@ NIGHT ?= $(shell expr $$(date +%s) / 86400)
 BASE ?= $(shell git rev-parse --verify --quiet origin/main || echo HEAD)
 # Without compiled files every test process would compile all sources again.
 export PYTHONDONTWRITEBYTECODE :=
-# Quick tests compute. Most nightly tests wait for real nodes, so one worker would leave its processor half idle.
+# Quick tests compute. The others often wait for real nodes, so one worker would leave its processor half idle.
 WORKERS_PER_PROCESSOR := 1
-test-nightly test-changed test-all: WORKERS_PER_PROCESSOR := 2
+test-integration test-nightly test-changed test-all: WORKERS_PER_PROCESSOR := 2
 JOBS ?= $(shell expr $(WORKERS_PER_PROCESSOR) \* $$(nproc))
 VENV := .venv
 SETUP := $(VENV)/.setup

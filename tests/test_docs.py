@@ -251,6 +251,7 @@ def test_the_readme_can_be_followed_as_it_is_written(tmp_path):
         assert done.stdout, line
 
 
+@pytest.mark.integration
 def test_nothing_is_installed_by_the_name_of_splitbrain_alone():
     """On a public index that name is not ours."""
     files = [*DOCUMENTS, ROOT / "action.yml", ROOT / "Makefile"]
@@ -356,6 +357,7 @@ def test_links_lead_to_files_and_headings_that_exist(page):
     assert [link for link in links_of(page) if is_broken(link)] == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_site_nests_lists_and_tables_as_github_does(page):
     """MkDocs needs an indentation of four spaces, whereas GitHub accepts two."""

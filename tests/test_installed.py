@@ -150,6 +150,7 @@ def test_a_folder_without_a_package_hides_nothing_and_is_not_hidden(python, tmp_
     run_program(python, program + OLD_PROGRAM, tmp_path)
 
 
+@pytest.mark.integration
 def test_a_package_that_a_program_adds_to_the_end_of_the_path_is_found(python, tmp_path):
     (tmp_path / "lib" / "harness").mkdir(parents=True)
     (tmp_path / "lib" / "harness" / "__init__.py").write_text("OWNER = 'user'")

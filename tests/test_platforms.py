@@ -12,6 +12,8 @@ import pytest
 from splitbrain.harness.cli import COMMANDS, call
 from support import SUPPORT
 
+pytestmark = pytest.mark.integration
+
 STALE_READ = "process,f,value,start,end\n0,write,1,1,2\n1,write,2,3,4\n2,read,1,5,6\n"
 USERS_TESTS = """
 import pytest
@@ -82,20 +84,17 @@ def test_help_and_version_work(splitbrain):
     assert splitbrain("--version").stdout.startswith("splitbrain ")
 
 
-@pytest.mark.integration
 @elsewhere
 def test_several_files_are_checked_with_a_time_limit(splitbrain):
     done = splitbrain("check", "stale.csv", "fresh.csv", "missing.csv", "--time-limit", "60", "--json", code=254)
     assert [file["verdict"] for file in json.loads(done.stdout)["files"]] == ["invalid", "valid", "error"]
 
 
-@pytest.mark.integration
 @elsewhere
 def test_a_pipe_is_checked_with_a_time_limit(splitbrain):
     assert "invalid" in splitbrain("check", "-", "--time-limit", "60", input=STALE_READ, code=1).stdout
 
 
-@pytest.mark.integration
 @elsewhere
 def test_the_time_limit_ends_the_wait_for_a_silent_pipe(splitbrain):
     reading, writing = os.pipe()
@@ -112,7 +111,6 @@ def test_a_run_that_was_made_on_linux_is_checked(splitbrain, tmp_path):
     splitbrain("check", "run", "--invariants")
 
 
-@pytest.mark.integration
 @elsewhere
 def test_a_record_is_not_read_through_a_symbolic_link(python, tmp_path):
     (tmp_path / "link").symlink_to("stale.csv")
@@ -130,7 +128,6 @@ def test_the_api_and_the_pytest_plugin_work(python, platform, tmp_path):
     assert f"--env local: needs Linux, and this platform is {platform}" in output
 
 
-@pytest.mark.integration
 @elsewhere
 def test_every_other_command_says_in_one_line_that_it_needs_linux(python, platform):
     names = [name for name in COMMANDS if name != "check"]
@@ -140,7 +137,6 @@ def test_every_other_command_says_in_one_line_that_it_needs_linux(python, platfo
         assert line.startswith(f"splitbrain: `splitbrain {name}` needs Linux, and this platform is {platform};")
 
 
-@pytest.mark.integration
 def test_several_pipes_are_checked_whatever_the_default_start_method_is(tmp_path):
     """Since Python 3.14 it is `forkserver`, whose processes do not inherit the pipes."""
     (tmp_path / "stale.csv").write_text(STALE_READ)

@@ -235,6 +235,7 @@ def test_a_good_stack_is_found_by_going_deep(seed: int) -> None:
     assert result.verdict is Verdict.VALID
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["set", "multi-register"])
 def test_a_stale_aspect_is_shown_by_itself(name: str) -> None:
     operations = clients(Random(4), name, 100, 4)
@@ -272,6 +273,7 @@ def test_a_queue_is_shown_without_the_values_that_do_not_matter() -> None:
     assert [one.value or one.result for one in result.violation.window] == [100, 101, 101]
 
 
+@pytest.mark.integration
 def test_what_unfinished_operations_did_is_told_within_the_budget() -> None:
     operations = [
         Operation(

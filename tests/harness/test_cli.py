@@ -142,6 +142,7 @@ def test_docker_without_an_engine_is_bad_input(splitbrain, monkeypatch):
     assert err.startswith("splitbrain: --env docker: ")
 
 
+@pytest.mark.integration
 def test_auto_takes_the_simulator_where_there_is_nothing_else_and_says_why(splitbrain, monkeypatch):
     for environment in (DockerEnvironment, LocalEnvironment):
         monkeypatch.setattr(environment, "why_unavailable", classmethod(lambda cls: f"none of {cls.name}"))
@@ -201,6 +202,7 @@ def test_an_empty_history_is_unknown(splitbrain, tmp_path):
 # -- runs
 
 
+@pytest.mark.integration
 def test_a_run_ends_with_its_verdict_and_can_be_checked_again(splitbrain, tmp_path):
     code, out, err = splitbrain(*SIM)
     assert code == 0
@@ -212,6 +214,7 @@ def test_a_run_ends_with_its_verdict_and_can_be_checked_again(splitbrain, tmp_pa
     assert out.splitlines()[-1].startswith("valid: ")
 
 
+@pytest.mark.integration
 def test_json_is_one_object_and_nothing_else(splitbrain):
     code, out, _ = splitbrain(*SIM, "--json")
     results = json.loads(out)
@@ -306,6 +309,7 @@ def test_where_nothing_is_left_there_is_nothing_to_heal(splitbrain, monkeypatch,
     assert splitbrain("heal") == (0, "nothing to heal\n", "")
 
 
+@pytest.mark.integration
 def test_what_cannot_be_healed_now_is_said_and_tried_again_by_the_next_run(splitbrain, monkeypatch, tmp_path):
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "state"))
     monkeypatch.setenv("DOCKER_HOST", "unix:///nonexistent")
@@ -463,6 +467,7 @@ def test_doctor_leaves_nothing_where_a_ledger_can_be_kept(splitbrain, monkeypatc
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.integration
 def test_a_user_without_a_home_can_simulate(splitbrain, monkeypatch):
     for name in ("SPLITBRAIN_STATE", "XDG_STATE_HOME", "HOME"):
         monkeypatch.delenv(name, raising=False)
@@ -497,6 +502,7 @@ def test_a_store_that_was_copied_with_its_links_followed_can_be_used(splitbrain,
         assert splitbrain(*command)[0] == 0
 
 
+@pytest.mark.integration
 def test_the_results_of_a_run_are_kept_whatever_directory_it_has(splitbrain, tmp_path):
     for name, code in (("absent", 0), ("absent", 254), ("file", 254), ("full", 254)):
         (tmp_path / "file").touch()

@@ -47,6 +47,7 @@ def test_more_failures_than_runs_are_refused(failures, runs):
         upper_bound(failures, runs)
 
 
+@pytest.mark.integration
 @given(st.integers(0, 200).flatmap(lambda runs: st.tuples(st.integers(0, runs), st.just(runs))), st.floats(0.5, 0.999))
 def test_at_the_bound_so_few_failures_are_as_rare_as_the_confidence_says(observed, confidence):
     failures, runs = observed

@@ -45,6 +45,7 @@ def export(run, path):
     return {"seed": options.pop("seeds")[0], **options}
 
 
+@pytest.mark.integration
 def test_any_seven_consecutive_seeds_have_every_profile_and_every_fault():
     tests = define_all()
     for first in (0, 1, 10):
@@ -78,6 +79,7 @@ def test_explicit_settings_and_named_faults_win():
         assert test.lasting == {"kill"}
 
 
+@pytest.mark.integration
 def test_leases_never_meet_clock_faults_that_may_break_them():
     for test in [*define_all(), *define_all(tuning="random"), *define_all(tuning="reads=lease")]:
         has_leases = test.settings().get("reads") == "lease"
@@ -95,6 +97,7 @@ def test_small_chunks_never_meet_a_lasting_delay():
     assert not any("packets" in test.lasting for test in define_all(tuning="chunk-bytes=100"))
 
 
+@pytest.mark.integration
 def test_a_drawn_lasting_fault_waits_until_the_membership_is_complete():
     run = simulate(seed=LEASES, **{**SHORT, "nemesis": "all,membership:remove:interval=60"})
     (lasting,) = [window for window in run.schedule if window.lasting]

@@ -20,6 +20,7 @@ VOTERS = tuple("abcdefg")
 voters = st.integers(1, 7).map(lambda size: VOTERS[:size])
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(voters, st.dictionaries(st.sampled_from(VOTERS), st.integers(0, 9)))
 def test_reached_is_the_largest_number_that_more_than_half_have_reached(names, positions):
@@ -29,6 +30,7 @@ def test_reached_is_the_largest_number_that_more_than_half_have_reached(names, p
     assert Majority(names).reached(positions) == max(number for number in range(10) if reached(number))
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(voters, st.dictionaries(st.sampled_from(VOTERS), st.booleans()))
 def test_a_vote_is_decided_when_no_missing_answer_can_change_it(names, votes):
@@ -40,6 +42,7 @@ def test_a_vote_is_decided_when_no_missing_answer_can_change_it(names, votes):
     assert Majority(names).decide(votes) is expected
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(voters, st.sets(st.sampled_from(VOTERS)))
 def test_any_two_quorums_share_a_voter(names, some):
@@ -48,6 +51,7 @@ def test_any_two_quorums_share_a_voter(names, some):
     assert not (quorum.includes(some) and quorum.includes(others))
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(voters, st.sets(st.sampled_from(VOTERS), min_size=1), st.sets(st.sampled_from(VOTERS)))
 def test_a_joint_quorum_overlaps_with_every_old_and_every_new_one(old, new, some):
@@ -66,6 +70,7 @@ def log_of(terms):
 terms = st.lists(st.integers(1, 5), max_size=12).map(sorted)
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(terms, terms)
 def test_the_hint_is_the_last_place_where_the_logs_can_agree(mine, theirs):
@@ -81,6 +86,7 @@ def test_the_hint_is_the_last_place_where_the_logs_can_agree(mine, theirs):
         assert max(agree, default=0) <= retry_index < prev_index
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(terms, st.integers(0, 12), terms)
 def test_the_first_difference_is_where_a_plain_comparison_finds_it(mine, prev_index, theirs):

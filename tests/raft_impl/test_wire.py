@@ -97,6 +97,7 @@ def test_a_node_survives_any_sequence_of_messages(sequence):
         drive(node)
 
 
+@pytest.mark.integration
 @settings(deadline=None, max_examples=300)
 @given(st.binary(max_size=80), st.sampled_from([None, "n2"]))
 def test_a_node_survives_any_bytes(body, peer):

@@ -255,6 +255,7 @@ def test_data_may_be_older_than_the_history(expect: Expect) -> None:
     expect(op("push", 1), 254, "give stack its initial value", "--init unknown")
 
 
+@pytest.mark.integration
 def test_no_initial_value_is_better_than_those_that_are_tried() -> None:
     def fits(history: History, initial: object) -> bool:
         model = models.cas_register(initial)

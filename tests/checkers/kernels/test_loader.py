@@ -17,9 +17,10 @@ from support.fuzz_kernels import compare
 
 REPORT = """
 from splitbrain import Operation, check
-from splitbrain.checkers.kernels.loader import find_uncompiled
+from splitbrain.checkers.kernels import loader
+loader.SLOW_CHECK_S = float("inf")  # or a busy machine would get advice
 stale = [Operation(f="write", value=1, call_time=0, return_time=1), Operation(f="read", call_time=2, return_time=3)]
-print(check(stale, "register", engine="search").verdict, *find_uncompiled())
+print(check(stale, "register", engine="search").verdict, *loader.find_uncompiled())
 """
 
 

@@ -18,6 +18,7 @@ SIZES = st.integers(1, 6)
 RANDOMS = st.randoms(use_true_random=False)
 
 
+@pytest.mark.integration
 @given(RANDOMS, SIZES)
 @settings(deadline=None, max_examples=150)
 def test_the_two_oracles_agree(random: Random, size: int) -> None:

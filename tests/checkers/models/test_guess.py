@@ -156,6 +156,7 @@ def test_the_model_is_said_and_whether_it_was_guessed(tmp_path: Path) -> None:
         assert (row["model"], row["guessed"], row["verdict"]) == ("set", guessed, "valid")
 
 
+@pytest.mark.integration
 def test_a_model_that_cannot_be_guessed_is_one_line_and_no_verdict(tmp_path: Path) -> None:
     path = tmp_path / "adds.edn"
     for text in (ADDS, ADDS + READ % "nil", ADDS + READ % '"7"', ADDS.replace(":add", ":inc")):

@@ -119,6 +119,7 @@ def test_what_a_copy_made_is_linearizable_and_the_deep_search_finds_it(name: str
         assert replay([history.operations[place] for place in found.order], history.operations, model) is None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", NAMES)
 def test_the_deep_search_agrees_with_brute_force_on_what_is_spoiled(name: str) -> None:
     refuted = 0

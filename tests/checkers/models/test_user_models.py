@@ -313,6 +313,7 @@ def test_nobody_is_asked_where_both_ways_agree(read: int, verdict: str) -> None:
     assert check(history, plain).verdict == "valid"
 
 
+@pytest.mark.integration
 def test_a_history_that_is_too_hard_as_a_whole_is_no_verdict_by_key() -> None:
     writes = [Operation(f="write", key=str(n), value=n, process=n, call_time=0, return_time=100 + n) for n in range(20)]
     wrong = [Operation(f="read", key="0", result=7, process=99, call_time=200, return_time=201)]

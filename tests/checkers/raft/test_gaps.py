@@ -34,6 +34,7 @@ def check(tmp_path, capsys):
     return last_line
 
 
+@pytest.mark.integration
 def test_the_example_the_schema_and_the_guide_agree_with_the_reader(traces, check):
     assert f"```\n{check(traces)}\n```" in GUIDE
     for record in traces["a"] + traces["b"]:

@@ -48,6 +48,7 @@ def test_levels_that_are_checked_on_request_agree_with_brute_force(model):
     assert ("read-atomic: G-single by cases" in met) == (model == "rw-register")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", MODELS)
 def test_strict_serializability_is_linearizability_of_the_model(model):
     for seed in range(40):

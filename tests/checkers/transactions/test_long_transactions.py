@@ -56,6 +56,7 @@ def test_a_wrong_read_of_many_appends_is_explained(rule, monkeypatch):
     assert Element.comparisons < 50 * SIZE
 
 
+@pytest.mark.integration
 def test_one_long_read_witnesses_every_edge_of_a_long_cycle(monkeypatch):
     first, *middle, last = ([step] for step in APPENDS)
     ring = [[*first, ("append", "y", 2)], *middle, [*last, ("append", "y", 1)]]
@@ -82,6 +83,7 @@ def test_the_writes_of_long_transactions_are_ordered_in_few_steps(transactions):
     assert check(concurrent(*transactions), "rw-register", budget=Budget(steps=40 * SIZE)).verdict == "valid"
 
 
+@pytest.mark.integration
 def test_the_projections_of_a_wide_transaction_do_not_each_parse_it(monkeypatch):
     parses = counted(monkeypatch, sys.modules[multi_register_model.__module__], "_transaction_micro_ops")
     writes = [[("w", key, value) for key in range(200)] for value in (1, 2)]

@@ -53,6 +53,7 @@ def test_positions_count_the_bytes_that_were_removed(log):
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("before", [HEAD_BYTES - 3, HEAD_BYTES, 2 * HEAD_BYTES])
 def test_the_first_line_that_matches_a_kept_pattern_survives_any_flood(log, tmp_path, before):
     (tmp_path / KEPT_PATTERNS_FILE).write_text(json.dumps(["^panic: ", "corrupt$"]))

@@ -10,6 +10,8 @@ import pytest
 
 from support.campaigns import SHORT, summary, the_campaign
 
+pytestmark = pytest.mark.integration
+
 AXES = [word for word in SHORT if word not in ("--nemesis", "partition,kill", "--interval", "0.4")]
 
 
@@ -126,7 +128,6 @@ def test_a_comparison_says_what_either_side_has_not_shown(campaign, splitbrain, 
         assert (code, json.loads(out)["missing"]) == (2, ["killed: it has not ended"])
 
 
-@pytest.mark.integration
 def test_a_campaign_in_which_nothing_was_conclusive_has_no_failure_gone_or_absent(campaign, splitbrain):
     endless = ("--nemesis", "none", "--time-limit", "100000", "--run-wall", "0.01")  # a short run could finish in time
     code, out, _ = splitbrain("campaign", *AXES, *endless, "--seeds", "1", "--name", "silent", "--json")
@@ -215,7 +216,6 @@ def merge_and_gate(splitbrain, *campaigns, code):
     return summary(out)
 
 
-@pytest.mark.integration
 def test_a_merged_campaign_is_completed_shard_by_shard(splitbrain):
     first, second, third = (run_shard(splitbrain, f"{index}/3") for index in (1, 2, 3))
     merged = merge_and_gate(splitbrain, third, code=2)
@@ -226,7 +226,6 @@ def test_a_merged_campaign_is_completed_shard_by_shard(splitbrain):
     assert (len(merged["runs"]), merged["missing"]) == (4, [])
 
 
-@pytest.mark.integration
 def test_a_shard_of_another_split_does_not_replace_the_one_with_its_index(splitbrain):
     half, *thirds = (run_shard(splitbrain, shard) for shard in ("1/2", "2/3", "3/3"))
     merged_half = merge_and_gate(splitbrain, half, code=2)["campaign"]

@@ -157,6 +157,7 @@ def test_a_check_that_is_interrupted_before_any_violation_may_be_repeated(tmp_pa
     assert violation_marker.read(tmp_path) is CheckState.NO_VIOLATION
 
 
+@pytest.mark.integration
 def test_a_worker_that_cannot_save_the_row_of_a_violation_says_so_in_its_error(campaign_of, monkeypatch):
     """A campaign that uses dask learns nothing else of such a run."""
 
@@ -270,6 +271,7 @@ def test_the_gaps_of_a_merged_campaign_are_not_filled_by_new_runs(splitbrain, sh
         assert "merge its shards again" in err
 
 
+@pytest.mark.integration
 def test_a_tolerated_crash_does_not_replace_a_lost_violation_of_the_same_run(splitbrain, shards, tmp_path):
     twin = Path(shutil.copytree(shards[1], tmp_path / "twin" / shards[1].name, symlinks=True))
     for shard, reason in ((shards[1], "Segmentation fault"), (twin, RESULTS_LOST)):
@@ -284,6 +286,7 @@ def test_a_tolerated_crash_does_not_replace_a_lost_violation_of_the_same_run(spl
     assert RESULTS_LOST in out
 
 
+@pytest.mark.integration
 def test_one_failure_does_not_hide_another_of_the_same_run(splitbrain, campaign_of, tmp_path):
     first = campaign_of(*BROKEN, "--seeds", f"{SEEN_BROKEN}..{SEEN_BROKEN}")
     assert summary(splitbrain("merge", first, first, "--store", "same", "--json")[1])["missing"] == []

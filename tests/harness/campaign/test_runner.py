@@ -146,11 +146,13 @@ def test_a_dry_run_says_what_would_be_run_and_runs_nothing(splitbrain, tmp_path)
     assert not (tmp_path / "store").exists()
 
 
+@pytest.mark.integration
 def test_a_dry_run_expects_what_runs_have_taken(splitbrain, campaign_of):
     campaign_of(*SHORT, "--seeds", "1")
     assert "(median of 1)" in splitbrain("campaign", *SHORT, "--seeds", "1..10", "--dry-run")[1]
 
 
+@pytest.mark.integration
 def test_the_schema_of_a_plan_is_a_schema(splitbrain):
     code, out, _ = splitbrain("campaign", "--schema")
     assert code == 0
@@ -185,6 +187,7 @@ def test_the_last_campaign_of_a_plan_is_found_by_the_plan_s_file_whatever_it_is_
         assert splitbrain("compare", first["campaign"], plan)[0] == 0
 
 
+@pytest.mark.integration
 def test_what_has_not_ended_is_not_shown(splitbrain, campaign_of):
     campaign = campaign_of(*SHORT, "--seeds", "1")
     for name in ("summary.json", "report.md"):
@@ -246,6 +249,7 @@ def test_it_is_alone_and_stopped_it_stops_its_runs_and_says_how_to_go_on(tmp_pat
     assert str(campaign) not in listed
 
 
+@pytest.mark.integration
 def test_what_had_ended_when_its_campaign_was_killed_is_not_run_again(splitbrain, campaign_of):
     """SIGKILL may come after the results and before the row."""
     run = campaign_of(*SHORT, "--seeds", "1") / "000-1"
@@ -256,6 +260,7 @@ def test_what_had_ended_when_its_campaign_was_killed_is_not_run_again(splitbrain
     assert [path.name for path in run.parent.glob("0*")] == ["000-1"]
 
 
+@pytest.mark.integration
 def test_resuming_what_has_ended_runs_nothing(splitbrain, campaign_of):
     before = json.loads((campaign_of(*SHORT, "--seeds", "1") / "summary.json").read_text())
     code, again, err = splitbrain("campaign", "--resume", "--json")
@@ -275,6 +280,7 @@ def test_the_last_campaign_of_the_name_is_resumed(splitbrain):
     assert (code, "/two-" in summary(out)["campaign"]) == (0, True)
 
 
+@pytest.mark.integration
 def test_a_resumed_campaign_whose_plan_changed_is_refused(splitbrain, campaign_of):
     campaign_of(*SHORT, "--seeds", "1")
     code, out, err = splitbrain("campaign", *SHORT[:-2], "--seeds", "1..3", "--rate", "60", "--resume")

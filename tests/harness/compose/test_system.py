@@ -169,6 +169,7 @@ def test_a_standalone_compose_is_used_from_version_2(tmp_path, monkeypatch, vers
         assert program.find_program.__wrapped__() == (str(paths[chosen]),)
 
 
+@pytest.mark.integration
 def test_the_file_determines_the_nodes_and_the_environment(file):
     assert define(Options(system=file), 1).nodes == (*SERVICES,)
     assert (define_case(seed=1, compose=file).environment, define_case(seed=1, system=file).system) == ("docker", file)

@@ -7,6 +7,8 @@ import pytest
 
 from support.flawed_runs import list_objections
 
+pytestmark = pytest.mark.integration
+
 slow = pytest.mark.slow
 WIPE = ["wait 500ms", "start wipe on n1", "stop wipe"]
 DAMAGE = ["wait 500ms", "start damage:flip on n1", "stop damage"]
@@ -18,7 +20,6 @@ def list_used(results):
     return {excuse["node"]: {*excuse["used_by"]} for excuse in results["excuses"] if excuse["used_by"]}
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("nemesis", "cause"), [("shutdown:all", "shut down"), ("explore:power", "killed")])
 @pytest.mark.parametrize(
     ("flaw", "objections"), [("bypassed", {"stats": "unknown"}), pytest.param("none", {}, marks=slow)]
@@ -29,7 +30,6 @@ def test_no_update_may_succeed_while_every_node_is_down(run, nemesis, cause, fla
     assert {(down["node"], down["cause"]) for down in results["downtime"]} == {(f"n{n}", cause) for n in (1, 2, 3)}
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("adapter", ["Plain", pytest.param("Reporting", marks=slow)])
 def test_the_excuse_of_a_wipe_ends_when_the_node_has_caught_up(run, adapter):
     results = run(adapter, [*WIPE, UNTIL_THE_CRASH], tuning="flaw=crashes", rate=10, recovery_timeout=1)
@@ -38,14 +38,12 @@ def test_the_excuse_of_a_wipe_ends_when_the_node_has_caught_up(run, adapter):
     assert (excuse["end"] < excuse["begin"] + 2, excuse["used_by"]) == (True, [])
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("adapter", ["Plain", pytest.param("Reporting", marks=slow)])
 def test_the_excuse_of_a_wipe_ends_at_once_although_another_node_is_down(run, adapter):
     (excuse,) = run(adapter, ["start kill on n2", *WIPE, "wait 1s", "stop kill"], rate=100)["excuses"]
     assert excuse["end"] < excuse["begin"] + 0.4
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("adapter", ["Plain", pytest.param("Reporting", marks=slow)])
 def test_an_open_port_does_not_end_the_excuse_of_a_wipe(run, adapter):
     results = run(adapter, [*WIPE, "wait 1500ms"], tuning="flaw=listens")
@@ -53,20 +51,17 @@ def test_an_open_port_does_not_end_the_excuse_of_a_wipe(run, adapter):
     assert "n1/node.log" in results["warnings"]["damage"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("flaw", "warnings"), [("mute", ["silent"]), pytest.param("none", [], marks=slow)])
 def test_a_wiped_node_that_only_listens_is_not_taken_for_recovered(run, flaw, warnings):
     results = run("Plain", WIPE, tuning=f"flaw={flaw}")
     assert (results["verdict"], [*results["warnings"]]) == ("valid", warnings)
 
 
-@pytest.mark.integration
 def test_a_restarted_node_without_clients_is_not_taken_for_recovered(run):
     results = run("Plain", ["wait 1s", "start kill on n3", "stop kill"], concurrency=2)
     assert (results["verdict"], "n3" in results["warnings"]["silent"]) == ("valid", True)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("adapter", "flaw", "nodes", "objections", "excused"),
     [
@@ -89,13 +84,11 @@ def test_the_excuse_of_damage_ends_when_the_data_is_replaced(run, flaw, objectio
     assert (list_objections(results), list_used(results)) == (objections, {"n1": {"exits"}})
 
 
-@pytest.mark.integration
 def test_recovery_is_unknown_if_all_clients_belong_to_a_damaged_node(run):
     results = run("Plain", DAMAGE, concurrency=1)
     assert (list_objections(results), list_used(results)[None]) == ({"recovery": "unknown"}, {"recovery"})
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("steps", "is_used"), [(DAMAGE, True), pytest.param(WIPE, False, marks=slow)])
 def test_only_an_excuse_that_was_used_is_shown(simulated, splitbrain, steps, is_used):
     """A node may refuse damaged files even if its adapter tolerates the fault."""

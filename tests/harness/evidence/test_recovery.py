@@ -6,13 +6,14 @@ import pytest
 
 from support.flawed_runs import ADAPTERS, RESTART, list_objections
 
+pytestmark = pytest.mark.integration
+
 UNRECOVERED = {"recovery": "invalid"}
 ADVICE = "--recovery-timeout"
 WORKLOADS = ["register", *(pytest.param(name, marks=pytest.mark.slow) for name in ("queue", "lock", "log", "set"))]
 ADD = ["wait 500ms", "start membership:add on n1"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_a_node_that_listens_but_no_longer_answers_has_not_recovered(run, workload):
     results = run("Plain", RESTART, workload=workload, tuning="flaw=mute", recovery_timeout=1)
@@ -21,7 +22,6 @@ def test_a_node_that_listens_but_no_longer_answers_has_not_recovered(run, worklo
     assert ADVICE in results["reason"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_silent_followers_without_status_only_warn(run, workload):
     results = run("Plain", RESTART, workload=workload, tuning="followers=refuse")
@@ -36,13 +36,11 @@ def test_a_node_that_answers_again_has_recovered(run, workload):
     assert (results["verdict"], results["warnings"]) == ("valid", {})
 
 
-@pytest.mark.integration
 def test_status_vouches_for_silent_followers(run):
     results = run("Reporting", RESTART, tuning="followers=refuse")
     assert (results["verdict"], "silent" in results["warnings"]) == ("valid", False)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("flaw", "objections"), [("none", {}), pytest.param("mute", UNRECOVERED, marks=pytest.mark.slow)]
 )
@@ -51,7 +49,6 @@ def test_followers_that_served_only_reads_must_serve_them_again(run, flaw, objec
     assert (list_objections(results), results["warnings"]) == (objections, {})
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("flaw", ["exits", pytest.param("listens", marks=pytest.mark.slow)])
 def test_a_node_that_opens_its_port_and_then_exits_has_not_recovered(run, flaw):
     results = run("Plain", RESTART, tuning=f"flaw={flaw}", recovery_timeout=1)
@@ -66,7 +63,6 @@ def test_a_node_without_clients_is_watched_for_a_while_after_its_start(run):
     assert list_objections(run("Plain", steps, tuning="flaw=listens", concurrency=1)) == UNRECOVERED
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("flaw", "objections"), [("exits-once", {}), pytest.param("exits", UNRECOVERED, marks=pytest.mark.slow)]
 )
@@ -90,7 +86,6 @@ def test_a_new_member_that_never_becomes_ready_is_the_fault_of_the_system(run):
     assert all(excuse["is_certain"] and not excuse["used_by"] for excuse in results["excuses"])
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("adapter", "warns"), [("Unconfirmed", True), ("Confirmed", False)])
 def test_a_change_of_membership_warns_unless_status_confirms_it(run, adapter, warns):
     results = run(adapter, ADD)

@@ -217,6 +217,7 @@ def test_a_correct_raft_is_valid_and_the_seed_repeats_the_run(profile):
     assert (run.results.profile, run.results.digest) == (profile, again.results.digest)
 
 
+@pytest.mark.integration
 def test_elections_change_the_leader_several_times_in_a_round():
     run = simulate(seed=1, nemesis="explore:elections", time_limit=1, rate=30, nodes=3)
     assert (len(run.results.rounds), run.results.failovers >= 3) == (1, True)

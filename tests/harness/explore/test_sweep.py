@@ -33,6 +33,7 @@ def play(sweep, episodes, points=POINTS, crashes=CRASHES, fails=lambda point, cr
     return hits
 
 
+@pytest.mark.integration
 @given(st.permutations(POINTS), st.sampled_from([CRASHES, CRASHES[:1]]), st.integers(0, 100))
 def test_every_point_is_tried_once_before_any_is_tried_again(points, crashes, seed):
     hits = play(Sweep(), len(points) + 1, points, crashes, seed=seed)
@@ -112,6 +113,7 @@ def test_the_power_failure_after_the_first_updates_alternates_until_it_fails():
     assert (kinds, sweep.choose_power_failure("p", CRASHES[1:], Random(1))) == (["lose", "torn", "lose"], None)
 
 
+@pytest.mark.integration
 def test_a_known_failure_is_rare_but_not_forgotten():
     def count(episodes):
         hits = play(Sweep(), episodes, fails=lambda point, crash: "rename a.tmp" in point)

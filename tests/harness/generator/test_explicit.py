@@ -84,6 +84,7 @@ def test_a_wrong_operation_is_refused(wrong, words):
         simulate(operations=[write, {**write, **wrong}], **SMALL)
 
 
+@pytest.mark.integration
 def test_a_cluster_is_not_blamed_if_its_only_client_is_cut_off_for_good(tmp_path):
     cut = FaultWindow("partition", MS, None, {"shape": "one"}, {"nodes": ["n1"], "drops": {"n1": ["n2", "n3"]}}, True)
     write = ScheduledOperation(0, 0, "write", 0, 1)

@@ -106,6 +106,7 @@ def test_a_limit_is_never_exceeded(simulate, count, generator, latency_ms, seed)
     assert len(limited.invocations) <= count
 
 
+@pytest.mark.integration
 @given(st.floats(0.01, 0.5), _finite(), latencies, seeds)
 @settings(max_examples=50, deadline=None)
 def test_nothing_begins_after_a_time_limit(simulate, seconds, generator, latency_ms, seed):

@@ -91,6 +91,7 @@ def test_at_the_same_instant_ends_come_before_beginnings(simulate):
     assert simulate(nemesis(fault_generator(schedule))).fs() == ["start-kill", "stop-kill"] * 2
 
 
+@pytest.mark.integration
 def test_recorded_faults_are_repeated_on_the_same_nodes_at_about_the_same_times(simulated):
     _, events = simulated(definition())
     # A fault may be asked for within the limit and be applied after it, when the clients are through.
@@ -105,6 +106,7 @@ def test_recorded_faults_are_repeated_on_the_same_nodes_at_about_the_same_times(
         assert abs(was.begin_ns - now.begin_ns) < S / 2
 
 
+@pytest.mark.integration
 def test_a_fault_that_is_not_resolved_is_resolved_anew(simulated):
     leader = window("kill", 2, 3, target="leader")
     results, events = simulated(with_schedule(definition(), (leader,)))
@@ -124,6 +126,7 @@ def test_random_choices_can_be_fixed_whatever_faults_came_before(simulated):
     assert len({tuple(one.resolved["nodes"]) for one in hit}) == 1
 
 
+@pytest.mark.integration
 def test_a_node_that_is_down_cannot_be_hit_again(simulated):
     schedule = (window("kill", 1, 3, nodes=["n2"]), window("pause", 2, 2.5, nodes=["n2"]))
     results, events = simulated(with_schedule(definition(), schedule))
@@ -132,6 +135,7 @@ def test_a_node_that_is_down_cannot_be_hit_again(simulated):
     assert results.verdict == Verdict.UNKNOWN, "a fault that was asked for did not take place"
 
 
+@pytest.mark.integration
 def test_a_schedule_may_be_empty(simulated):
     results, events = simulated(with_schedule(definition(), ()))
     assert results.verdict == Verdict.VALID

@@ -42,6 +42,7 @@ def situations(draw):
     return nodes, tuple(leaders), draw(randoms)
 
 
+@pytest.mark.integration
 @given(st.sampled_from(sorted(SHAPES)), situations())
 @settings(max_examples=200, deadline=None)
 def test_every_shape_names_only_nodes_drops_nobody_from_himself_and_has_no_empty_set(shape, situation):
@@ -186,6 +187,7 @@ def read_back(text):
     return grudge
 
 
+@pytest.mark.integration
 @given(st.sampled_from(sorted(SHAPES)), situations())
 @settings(max_examples=200, deadline=None)
 def test_a_description_says_the_whole_grudge_and_each_link_once(shape, situation):

@@ -208,6 +208,7 @@ def run_of(faults, seconds, missing=(), is_adaptive=False):
     return UntilProved(seconds, both, Counter(list(missing)), is_adaptive=is_adaptive)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(10))
 @pytest.mark.parametrize("seconds", [4, 10, 20, 60])
 def test_a_run_ends_in_time_if_all_is_proved_and_begins_nothing_shortly_before(simulate, seconds, seed):

@@ -85,6 +85,7 @@ def test_an_artefact_has_what_the_run_directory_has(runs):
     assert artefact == read_artefact(runs["failed"])
 
 
+@pytest.mark.integration
 def test_a_run_without_an_artefact_is_read_all_the_same(runs, failed):
     (failed / "artefact.json").unlink()
     assert read_artefact(failed) == read_artefact(runs["failed"])
@@ -130,6 +131,7 @@ def test_a_file_that_is_not_there_is_bad_input(replay, tmp_path):
 # -- the same run
 
 
+@pytest.mark.integration
 def test_a_failure_comes_back_as_the_same_run(replay, runs):
     code, out, _ = replay(runs["failed"] / "artefact.json")
     assert code == 1
@@ -150,6 +152,7 @@ def test_and_in_another_process_with_another_hash_seed(runs, tmp_path):
         assert said["tally"]["failed"] == 1
 
 
+@pytest.mark.integration
 def test_a_run_that_did_not_fail_does_not_fail_again(replay, runs):
     code, out, _ = replay(runs["sound"])
     assert code == 0
@@ -354,6 +357,7 @@ def test_bisection_wants_no_equal_digest(replay, failed):
     assert out.startswith("1: 1 of 1 replays failed as recorded")
 
 
+@pytest.mark.integration
 def test_bisection_of_a_sound_version(replay, failed):
     definition = json.loads((failed / "test.json").read_text())
     change(failed / "artefact.json", definition={**definition, "mutant": None})

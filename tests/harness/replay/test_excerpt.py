@@ -74,6 +74,7 @@ def test_a_rare_warning_stands_out_of_many_lines_and_the_rest_is_counted(run):
     assert "50,003" in build_report(run).content.timeline
 
 
+@pytest.mark.integration
 def test_lines_keep_their_times_when_the_middle_of_a_log_is_removed(run):
     count = MAX_LOG_BYTES // 1000 + 10
     write_log(run, "n1", [(number, f"{number:0900}" + "x" * 99) for number in range(count)])

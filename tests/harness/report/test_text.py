@@ -50,6 +50,7 @@ def test_a_violated_invariant_is_named_without_its_trace_records(splitbrain, tmp
     assert "Linearizable Reads" in out.splitlines()[-1]
 
 
+@pytest.mark.integration
 def test_a_crash_is_named(splitbrain, tmp_path, monkeypatch):
     tick = Node.tick
 
@@ -64,6 +65,7 @@ def test_a_crash_is_named(splitbrain, tmp_path, monkeypatch):
     assert "n2 exited with status 1" in out
 
 
+@pytest.mark.integration
 def test_a_check_of_isolation_is_called_by_its_level(splitbrain, tmp_path):
     options = ("--workload", "list-append", "--seed", 1, "--nodes", 3, "--nemesis", "none", "--time-limit", 1)
     _, out, _ = splitbrain(*SIM, *options)

@@ -128,6 +128,7 @@ def test_one_alarm_at_a_time_however_often_it_is_told_to_wait(bench):
     assert one.interpreter.count < 2000
 
 
+@pytest.mark.integration
 def test_operations_that_end_at_once_do_not_exhaust_the_stack(bench):
     assert len(bench(lambda event: 0).drive(Limit(5000, clients(endless())))) == 10_000
 

@@ -44,6 +44,7 @@ def test_stale_reads_pass_and_the_run_is_checked_again_the_same_way(workload, tm
     assert "did not come to its final reads" in check_command.run(directory).stdout
 
 
+@pytest.mark.integration
 def test_other_workloads_are_checked_as_usual(tmp_path):
     assert run(tmp_path, "register", "--mutant", "Q1") == 1
     assert "consistency" not in json.loads((tmp_path / "run" / "test.json").read_text())

@@ -34,6 +34,7 @@ def test_the_history_of_a_correct_system_is_unchanged():
     assert simulate(**options, fail_fast=True).events == simulate(**options).events
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("nemesis", ["partition:leader", "partition:leader,events,restart,kill:leader:lasting"])
 def test_a_failing_run_ends_early_and_still_heals_and_reads(nemesis):
     run = simulate(**{**RETRIED_TWICE, "nemesis": nemesis}, time_limit=10_000, fail_fast=True)

@@ -100,6 +100,7 @@ def test_a_custom_workload_that_does_not_allow_rounds_gets_one(tmp_path, capsys)
     assert "cannot run in rounds" in err
 
 
+@pytest.mark.integration
 def test_a_scenario_whose_step_never_works_is_inconclusive():
     run = play(["start kill on follower", "start pause on previous"], rate=5)
     assert run.verdict == "unknown"
@@ -114,6 +115,7 @@ def test_a_lasting_fault_stays_while_the_keys_are_read():
     assert any(event.type == "ok" and kill.begin < event.time / 1e9 <= kill.end for event in run.events)
 
 
+@pytest.mark.integration
 def test_a_round_ends_with_its_steps_however_low_the_rate():
     run = play(["wait 1s"], rate=0.01)
     assert run.events[-1].time / 1e9 < run.results.rounds[0].begin + 2

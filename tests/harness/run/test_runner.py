@@ -256,6 +256,7 @@ class ForgetsKillOnRestart(SimEnvironment):
         return [] if self.is_restarted else [ProcessExit(1, -9, "SIGKILL", is_foreign=True)]
 
 
+@pytest.mark.integration
 def test_the_closing_restart_does_not_hide_an_earlier_external_kill(run_test, monkeypatch):
     monkeypatch.setattr(Raft, "node_exit_is_failure", False)
     test = definition(1, nemesis="restart", time_limit_s=3.0, interval_s=1.0, recovery_limit_s=3.0)
@@ -321,6 +322,7 @@ def test_a_cluster_is_not_blamed_for_machines_that_are_lost(run_test):
     assert results.checks["recovery"].reason == "the run was aborted: n1: its agent cannot be reached"
 
 
+@pytest.mark.integration
 def test_a_cluster_that_does_not_recover_is_invalid(run_test):
     test = definition(2, nemesis="partition", time_limit_s=5.0, recovery_limit_s=3.0)
     results, _ = run_test(test, Unhealing)

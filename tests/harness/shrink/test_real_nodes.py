@@ -219,6 +219,7 @@ def test_a_rare_failure_is_kept_but_not_called_reliable():
     assert spent_s < 600
 
 
+@pytest.mark.integration
 @given(budget_s=st.floats(10, 1000), probability=st.floats(0, 1))
 def test_the_search_ends_within_its_budget_and_one_round(budget_s, probability):
     search, spent_s = search_for(lambda candidate: probability * bool(candidate.faults), budget_s)

@@ -110,6 +110,7 @@ def test_an_interruption_keeps_the_best_so_far(failed, monkeypatch):
     assert multiprocessing.active_children() == before
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("definition", "words", "message"),
     [
@@ -130,6 +131,7 @@ def test_bad_input_is_refused_before_the_search(failed, capsys, definition, word
     assert message in line
 
 
+@pytest.mark.integration
 def test_the_shape_counts_only_if_that_is_asked_for(failed):
     other = replace(first_signature(failed.results), shape="another")
     assert Target(other).find_in(failed.results)
@@ -201,6 +203,7 @@ def test_lasting_faults_keep_their_order():
     assert variants.with_faults(test, test.schedule) == test
 
 
+@pytest.mark.integration
 def test_a_timeline_leads_up_to_the_violation(failed):
     moments = timeline(failed.directory)
     window = failed.results.checks["linearizable"].violation.window
@@ -211,6 +214,7 @@ def test_a_timeline_leads_up_to_the_violation(failed):
     assert any(one.text.startswith("partition: ") for one in moments)
 
 
+@pytest.mark.integration
 def test_a_timeline_survives_damaged_traces_and_stays_short(failed):
     run = Path(shutil.copytree(failed.directory, "run"))
     (run / "n1" / "trace.jsonl").write_bytes(b'{"kind":"boot","time_ns":"\xff"}\n{"kind":"truncate"')

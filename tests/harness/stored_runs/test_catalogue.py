@@ -138,6 +138,7 @@ def test_a_run_that_has_not_ended_is_incomplete_until_it_has(tmp_path, rows):
         assert known.rows() == [row]
 
 
+@pytest.mark.integration
 def test_runs_without_a_campaign_are_there_as_well(splitbrain, tmp_path):
     splitbrain("run", "--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1", "--seed", "5")
     code, out, _ = splitbrain("runs", "--json")

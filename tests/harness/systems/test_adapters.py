@@ -242,6 +242,7 @@ class Queue(ObjectWorkload):
     assert "crashed" in capsys.readouterr().err
 
 
+@pytest.mark.integration
 def test_a_run_of_the_example_becomes_a_regression_test(stale_run, tmp_path):
     target = tmp_path / "test_stale.py"
     assert call(["export", str(stale_run), "--pytest", str(target)]) == 0

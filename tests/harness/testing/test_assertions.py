@@ -58,6 +58,7 @@ def test_a_history_in_which_nothing_completed_makes_no_test_pass(nothing):
         assert_linearizable(nothing, "register")
 
 
+@pytest.mark.integration
 @given(linearizable_histories())
 def test_what_is_drawn_as_linearizable_can_be_asserted(operations):
     assert_linearizable(operations, "cas-register")
@@ -99,6 +100,7 @@ def test_a_simulation_repeats_and_leaves_nothing(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.integration
 def test_a_failed_simulation_says_how_to_have_it_again():
     run = simulate(seed=1, nodes=3, nemesis="partition:leader", interval=1, time_limit=3, rate=100, mutant="C1")
     with pytest.raises(AssertionError, match=r"invalid: not .*\n(.*\n)*to run again   splitbrain run --env sim .*C1"):
@@ -123,6 +125,7 @@ def test_without_cas_a_plain_register_will_do(operations):
     assert check(operations, "register").verdict is Verdict.VALID
 
 
+@pytest.mark.integration
 @settings(max_examples=100)
 @given(histories())
 def test_a_process_does_one_thing_at_a_time(operations):
@@ -144,6 +147,7 @@ def test_arbitrary_histories_are_of_both_kinds_and_shrink_to_a_few_operations(ve
     assert len(found) <= 3
 
 
+@pytest.mark.integration
 def test_what_a_failure_shows_is_what_a_user_would_have_written():
     def shown(strategy):
         @settings(database=None, derandomize=True, phases=[Phase.generate, Phase.shrink])
@@ -166,6 +170,7 @@ def test_what_a_failure_shows_is_what_a_user_would_have_written():
 # -- schedules
 
 
+@pytest.mark.integration
 @settings(max_examples=200)
 @given(schedules(list(FAULTS.keys() - {"memory", "upgrade", "wipe", "damage"}), seconds=5, most=8))
 def test_every_schedule_can_be_issued(schedule):

@@ -99,6 +99,7 @@ def test_and_fails_where_a_checker_would_take_it(run_of, export, tried, tmp_path
     tried().assert_outcomes(failed=1)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("missing", ["history", "violation"])
 def test_without_a_window_there_is_nothing_to_export(run_of, export, tmp_path, missing):
     options = ["--nodes", "3", "--time-limit", "1", "--nemesis", "none"]

@@ -71,6 +71,7 @@ def test_files_with_holes_come_back_unchanged(writes, size):
         assert not os.path.lexists(f"{copy}/link")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["../outside", "{}/outside"])
 def test_the_guest_cannot_write_outside_its_run(tmp_path, name):
     (tmp_path / "run").mkdir()

@@ -195,6 +195,7 @@ def test_the_example_finds_its_bugs_as_the_guide_says(name, tmp_path):
     assert done.returncode == (0 if name == "register" else 1), done.stdout + done.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ON_OBJECTS)
 def test_registers_with_compare_and_set_serve_every_workload(name, tmp_path):
     result = Bench(Registers(), 1, only_registers=True).verdict(name, tmp_path)
@@ -223,6 +224,7 @@ def verdict_of(directory):
     return row["model"], row["verdict"]
 
 
+@pytest.mark.integration
 def test_the_workload_in_the_guide_works(tmp_path):
     (tmp_path / "jobs.py").write_text(re.findall(r"```python\n(.*?)^```", GUIDE, re.MULTILINE | re.DOTALL)[0])
     for is_buggy, verdict in ((False, Verdict.VALID), (True, Verdict.INVALID)):

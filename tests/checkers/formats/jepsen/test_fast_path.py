@@ -169,6 +169,7 @@ def assert_same_values(texts):
     return expected
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "template", ["%s", "[%s]", "(1 %s)", "#{%s 1}", "{%s 1}", "{1 %s, 1.0 2}", "[%s:a]", '["a"%s]']
 )

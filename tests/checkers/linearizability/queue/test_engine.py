@@ -159,6 +159,7 @@ def test_a_recording_is_decided_like_its_operations(spelled, monkeypatch):
         ), seed
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", MODELS)
 @pytest.mark.usefixtures("both_kernels")
 def test_all_replays_accept_the_same_orders(name, monkeypatch):

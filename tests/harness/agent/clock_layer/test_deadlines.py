@@ -12,6 +12,8 @@ from splitbrain.harness.agent.clock_layer.installer import STUB_ADDRESS
 from support.launcher_daemon import TIMEOUT_S
 from support.waiting import eventually
 
+pytestmark = pytest.mark.integration
+
 HOUR_MS = 3_600_000
 NEWER_WAYS = {"futex_vector", "futex", "message", "inheriting_mutex"}
 """The kernel or the C library may lack these, or lack them for the monotonic clock."""
@@ -31,7 +33,6 @@ def is_waiting_in_stub(pid):
     return any(call != ["running"] and 0 <= int(call[-1], 16) - STUB_ADDRESS < 4096 for call in calls)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("offset_ms", "rate"), [(0, 1), (HOUR_MS, 1), (-HOUR_MS, 1), (0, 0.5)])
 def test_waits_on_the_wall_clock(wall, clock_user, offset_ms, rate):
     wall.set_clock(offset_ms, rate)
@@ -43,7 +44,6 @@ def test_waits_on_a_monotonic_clock_that_is_not_skewed(wall, clock_user):
     assert_timely(wall.output(clock_user, "wait", str(time.CLOCK_MONOTONIC), "100"))
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("rate", "duration_ms"), [(0.5, 100), (1000, 100_000)])
 def test_waits_on_a_skewed_monotonic_clock(monotonic, clock_user, rate, duration_ms):
     monotonic.set_clock(rate=rate)

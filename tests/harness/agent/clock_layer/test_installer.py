@@ -10,6 +10,8 @@ import pytest
 from splitbrain.harness.agent.clock_layer.installer import STUB_ADDRESS
 from support.launcher_daemon import TIMEOUT_S, launcher_daemon
 
+pytestmark = pytest.mark.integration
+
 EXIT_STATUS = 7
 EXIT_64 = f'__asm__(".globl _start; _start: mov $60, %eax; mov ${EXIT_STATUS}, %edi; syscall");'
 EXIT_32 = f'__asm__(".globl _start; _start: mov $1, %eax; mov ${EXIT_STATUS}, %ebx; int $0x80");'
@@ -35,7 +37,6 @@ def daemon(tmp_path):
         yield daemon
 
 
-@pytest.mark.integration
 def test_32_bit_programs_are_reported_once_each_and_may_start_others(daemon, compile_program):
     exiting, executing = (compile_program(source, "-m32", "-nostdlib") for source in (EXIT_32, EXECUTE_ARGUMENTS_32))
     try:
@@ -50,14 +51,12 @@ def test_32_bit_programs_are_reported_once_each_and_may_start_others(daemon, com
     ]
 
 
-@pytest.mark.integration
 def test_a_program_at_the_address_of_the_stub_is_reported(daemon, compile_program):
     program = compile_program(EXIT_64, "-nostdlib", f"-Wl,-Ttext-segment={STUB_ADDRESS:#x}")
     assert daemon.run(program).returncode == EXIT_STATUS
     assert daemon.call("problems") == [f"the clock of {program} could not be skewed: the stub's address is in use"]
 
 
-@pytest.mark.integration
 def test_a_program_under_a_debugger_is_reported(daemon, compile_program):
     debugger = compile_program(TRACE_ME_AND_EXECUTE)
     assert daemon.run(debugger).returncode == 0
@@ -65,7 +64,6 @@ def test_a_program_under_a_debugger_is_reported(daemon, compile_program):
     assert daemon.call("problems") == [f"the clock of a program that {debugger} started could not be skewed: {reason}"]
 
 
-@pytest.mark.integration
 def test_a_program_is_not_traced_and_has_no_further_descriptor(wall):
     with wall.start("cat") as program:
         print("started", file=program.stdin, flush=True)

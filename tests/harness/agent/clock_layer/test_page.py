@@ -40,6 +40,7 @@ def shared_clocks():
     return Clocks()
 
 
+@pytest.mark.integration
 @settings(max_examples=100, derandomize=True, database=None)
 @given(st.floats(-1e14, 1e14), st.floats(0.01, 100), st.just(0) | st.floats(0.001, 1e4), st.integers(-(10**7), 10**15))
 def test_the_stub_and_the_daemon_compute_the_same_time(shared_clocks, offset_ms, rate, strobe_ms, elapsed_ns):

@@ -151,6 +151,7 @@ def assert_made_of(content, versions, may_have_holes):
         assert page in [candidate.ljust(len(page), b"\0") if may_have_holes else candidate for candidate in candidates]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("posix", [False, True], ids=["ext4", "posix"])
 @pytest.mark.parametrize("torn", [False, True], ids=["lose", "torn"])
 @settings(derandomize=True, database=None, max_examples=60)

@@ -56,6 +56,7 @@ def test_a_sync_that_a_signal_interrupts_before_the_daemon_has_it_still_takes_ef
         assert syncs == [1]
 
 
+@pytest.mark.integration
 def test_a_sync_that_does_not_reach_the_disk_layer_is_a_problem(tmp_path):
     with launcher_daemon(tmp_path, "--disk-socket", tmp_path / "disk.sock") as daemon:
         assert "Input/output error" in daemon.run("sync", "--file-system", "/", env={}).stderr

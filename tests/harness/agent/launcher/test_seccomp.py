@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -44,6 +45,7 @@ def interpret(code, data):
             return operand
 
 
+@pytest.mark.integration
 @settings(max_examples=100, derandomize=True, database=None)
 @given(st.lists(st.tuples(calls, st.sampled_from(CONDITIONS), st.sampled_from(Action))), calls, addresses, arguments)
 def test_the_first_matching_rule_decides(rules, call, address, arguments):

@@ -55,11 +55,13 @@ def share(flags: list[bool]) -> float:
 # -- properties
 
 
+@pytest.mark.integration
 @given(packets)
 def test_default_traffic_changes_nothing(gaps_and_sizes: list[tuple[int, int]]) -> None:
     assert all(fate == PacketSchedule((now_ns,), False) for now_ns, fate in decide(Traffic(), gaps_and_sizes))
 
 
+@pytest.mark.integration
 @given(traffics(), packets, st.integers())
 def test_fates_depend_only_on_traffic_seed_and_packets(
     traffic: Traffic, gaps_and_sizes: list[tuple[int, int]], seed: int

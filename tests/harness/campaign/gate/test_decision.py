@@ -25,6 +25,7 @@ def test_sound_runs_pass_with_the_statement_that_they_support(rows):
     assert decision.statement == "the failure rate is below 0.99 % with 95 % confidence (0 of 300)"
 
 
+@pytest.mark.integration
 def test_an_invalid_run_fails_it_always(rows):
     decision = evaluate_gate([*rows.many(10_000), rows("invalid")], Gate(max_rate=0.5))
     assert decision.verdict is Verdict.INVALID

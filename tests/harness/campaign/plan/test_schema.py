@@ -158,6 +158,7 @@ PLANS = {
 """The plans that we hand out, in files and in documents."""
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", PLANS)
 def test_a_plan_that_is_handed_out_is_one_and_the_schema_accepts_it_as_it_is_written(name):
     written = tomllib.loads(PLANS[name])
@@ -271,6 +272,7 @@ seeds = st.lists(st.integers(0, 50), min_size=1, max_size=12, unique=True)
 failures = st.lists(st.tuples(st.sampled_from(CELLS), st.integers(0, 60)), max_size=6)
 
 
+@pytest.mark.integration
 @given(cells, seeds, failures)
 def test_every_cell_gets_every_seed_once_and_what_failed_comes_first(cells, seeds, failed):
     jobs = expand_jobs(cells, seeds, failed)
@@ -282,6 +284,7 @@ def test_every_cell_gets_every_seed_once_and_what_failed_comes_first(cells, seed
     assert len({job.key for job in jobs}) == len(jobs)
 
 
+@pytest.mark.integration
 @given(cells, seeds)
 def test_a_budget_that_ends_early_has_covered_every_cell_as_often_as_any_other(cells, seeds):
     jobs = expand_jobs(cells, seeds, ())
@@ -290,6 +293,7 @@ def test_a_budget_that_ends_early_has_covered_every_cell_as_often_as_any_other(c
         assert max(made) - min(made) <= 1
 
 
+@pytest.mark.integration
 @given(cells, seeds, st.lists(st.sampled_from(CELLS), max_size=3), st.integers(1, 6))
 def test_shards_have_all_jobs_between_them_and_none_in_common_whatever_failed_where(cells, seeds, bad, count):
     failed = [(cell, seeds[0]) for cell in bad]

@@ -193,6 +193,7 @@ def test_a_run_finds_nothing_that_another_left(tmp_path, monkeypatch, children):
     assert found[0] == found[1], "also the starter is the same"
 
 
+@pytest.mark.integration
 def test_a_run_whose_starter_is_killed_counts_as_killed_and_the_next_has_another(tmp_path, monkeypatch, children):
     program(monkeypatch, "import time; time.sleep(1000)")
     for _ in range(2):

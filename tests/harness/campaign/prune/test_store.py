@@ -90,6 +90,7 @@ def test_what_is_too_old_goes_from_the_catalogue_too(night, splitbrain):
     assert {row["run"].split("/")[0] for row in summary(splitbrain("runs", "--json")[1])["runs"]} == {newest.name}
 
 
+@pytest.mark.integration
 def test_a_dry_run_says_the_same_and_changes_nothing(night, store):
     night(3, failed=True), night(2), night(1)
     before = files(store)
@@ -120,6 +121,7 @@ def test_a_dry_run_says_the_same_at_every_borderline(night, store, splitbrain, t
     assert len(result.removed) >= 3
 
 
+@pytest.mark.integration
 def test_a_running_campaign_stays_and_does_not_become_the_newest_of_its_plan(night, store):
     running, _, _ = night(5, plan="week"), night(4, failed=True, plan="week"), night(1)
     with CampaignDirectory(store, running).hold_lock():
@@ -127,11 +129,13 @@ def test_a_running_campaign_stays_and_does_not_become_the_newest_of_its_plan(nig
     assert len(pruned(store, days=2).removed) == 2
 
 
+@pytest.mark.integration
 def test_a_campaign_of_the_future_does_not_cost_the_newest_its_place(night, store):
     night(-50), night(1)
     assert pruned(store, disk_mb=0.001).removed == []
 
 
+@pytest.mark.integration
 def test_files_of_others_stay_and_links_are_not_followed(night, store, tmp_path):
     outside = night(8).rename(tmp_path / "outside")
     old, _ = night(7), night(1)
@@ -168,6 +172,7 @@ IN_A_CAMPAIGN = ("analysis.md", "failure-best.png", "notes/report.md", *(f"000-1
 IN_A_CAMPAIGN += ("failure-1.png", "junit.xml", "gate.json", "gate.md")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("budget", [("--disk-mb", 0.001), ("--days", 2, "--disk-mb", 0.001)], ids=["size", "age"])
 def test_files_of_a_user_stay_where_they_are(night, store, splitbrain, budget):
     old, newest = night(3), night(1)
@@ -189,6 +194,7 @@ def test_a_single_run_has_no_files_of_a_campaign(splitbrain, store):
     assert regular_files(store) == set(mine)
 
 
+@pytest.mark.integration
 def test_a_file_that_a_user_adds_after_ours_was_pruned_stays(night, store):
     old, _ = night(3, failed=True), night(1)
     while (old / "000-1/test.json").exists():
@@ -230,6 +236,7 @@ def test_nothing_stays_of_the_campaigns_of_earlier_releases(archive, tmp_path):
     assert [path for campaign in campaigns for path in files(campaign)] == []
 
 
+@pytest.mark.integration
 def test_what_stays_of_a_campaign_is_no_campaign_and_goes_with_the_last_file_of_the_user(night, store, splitbrain):
     old, _ = night(3, plan="week"), night(1)
     (notes,) = add_files(old, "notes.txt")
@@ -243,6 +250,7 @@ def test_what_stays_of_a_campaign_is_no_campaign_and_goes_with_the_last_file_of_
     assert not old.exists()
 
 
+@pytest.mark.integration
 def test_a_deletion_that_was_interrupted_is_completed(night, store, monkeypatch):
     old, by_old_version, newest = night(4), night(3), night(1)
     mine = add_files(by_old_version.rename(store / ".pruned-0123456789abcdef"), "000-1/notes.txt")
@@ -304,6 +312,7 @@ def test_failures_stay_if_deleting_them_cannot_meet_the_budget(night, store, spl
     assert (failed / "000-2/history.jsonl").exists()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("obstacle", ["a file of the user", "a running campaign"])
 def test_what_cannot_be_deleted_does_not_count_as_room_to_gain(night, store, obstacle):
     failed, large, _ = night(3, failed=True), night(2, failed=True), night(1)
@@ -326,6 +335,7 @@ def test_single_runs_count_once_they_have_ended(splitbrain, store):
     assert files(store) == []
 
 
+@pytest.mark.integration
 def test_a_full_disk_does_not_make_failures_go_first(night, store, monkeypatch):
     old, _ = night(3, failed=True), night(1)
     save = retention.save

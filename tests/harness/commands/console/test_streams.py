@@ -13,6 +13,8 @@ import pytest
 
 from support.sweeps import pairs, sweep
 
+pytestmark = pytest.mark.integration
+
 DEADLINE_S = 60.0
 RUN = ("run", "--env", "sim", "--nodes", "3", "--nemesis", "none", "--time-limit", "1", "--seed", "1")
 INVALID = ("run", "--env", "sim", "--nodes", "2", "--nemesis", "partition:bridge", "--time-limit", "1", "--seed", "1")
@@ -72,7 +74,6 @@ REDIRECTIONS = [
 """Where the output goes, the exit code of a command without a verdict, and how many lines say that it is lost."""
 
 
-@pytest.mark.integration
 @pytest.mark.rotated
 @pytest.mark.parametrize(
     ("words", "code", "rest", "otherwise", "lines"),
@@ -94,14 +95,12 @@ def test_lost_output_does_not_change_the_verdict(
         assert len(told) == lines, done
 
 
-@pytest.mark.integration
 def test_a_run_whose_output_nobody_reads_is_kept_whole(place: Path) -> None:
     assert shell(place, (*RUN, "--directory", "kept"), "2>&1 | true").returncode == 0
     assert json.loads((place / "kept" / "results.json").read_text())["verdict"] == "valid"
     assert (place / "kept" / "report.txt").read_text().splitlines()[-1].startswith("valid: ")
 
 
-@pytest.mark.integration
 def test_a_closed_descriptor_is_not_taken_by_a_file_of_the_run(place: Path) -> None:
     """Else what is printed would go into it."""
     assert shell(place, (*RUN, "--directory", "kept"), ">&- 2>&- <&-").returncode == 0
@@ -110,7 +109,6 @@ def test_a_closed_descriptor_is_not_taken_by_a_file_of_the_run(place: Path) -> N
             assert [json.loads(line) for line in file.read_text().splitlines()]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("locale", sweep(["C", "POSIX", "C.UTF-8"], few=1))
 def test_text_that_the_locale_cannot_say_is_escaped(place: Path, locale: str) -> None:
     (place / "ümlaut.jsonl").write_text(BAD.replace('"value":1', '"value":"a"').replace('"value":2', '"value":"é☃"'))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from ipaddress import IPv4Network
 from itertools import islice
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -39,6 +40,7 @@ networks = st.builds(
 )
 
 
+@pytest.mark.integration
 @given(st.lists(networks | st.sampled_from(list(IPv4Network("10.213.0.0/16").subnets(new_prefix=24))), max_size=20))
 def test_a_free_subnet_overlaps_nothing_taken(taken: list[IPv4Network]) -> None:
     for subnet in islice(free_subnets(taken), 5):

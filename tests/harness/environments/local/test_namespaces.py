@@ -204,6 +204,7 @@ def test_root_can_switch_to_any_user(tmp_path: Path) -> None:
     assert (ran.stdout, (tmp_path / "file").stat().st_uid) == ("65534\n", NOBODY)
 
 
+@pytest.mark.integration
 def test_a_user_with_subordinate_ids_can_switch_and_gets_the_files_back(readable_copy: Path, tmp_path: Path) -> None:
     if shutil.which("newuidmap") is None or not Path("/etc/subuid").exists():
         pytest.skip("no newuidmap: install the package uidmap")

@@ -237,6 +237,7 @@ def test_a_node_cut_off_from_clients_hears_none_and_lifted_all():
 shares = st.one_of(st.just(0.0), st.floats(0, 1))
 
 
+@pytest.mark.integration
 @given(
     st.builds(
         lambda delay_ms, jitter, *rest: Traffic(delay_ms, delay_ms * jitter, *rest),

@@ -89,6 +89,7 @@ def test_only_a_crash_during_a_shutdown_fails_the_run(run, reaction, failed):
     )
 
 
+@pytest.mark.integration
 def test_the_built_in_raft_survives_shutdowns():
     simulate(seed=1, nodes=3, rate=30, time_limit=8, nemesis="shutdown:interval=1,membership").assert_valid()
 

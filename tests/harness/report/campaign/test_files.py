@@ -272,6 +272,7 @@ def test_a_baseline_that_is_written_anew_keeps_what_was_known_with_its_notes(spl
     assert {(entry.note, entry.scope.mutant) for entry in written.failures if entry.scope} == {("issue 7", "C1")}
 
 
+@pytest.mark.integration
 def test_a_baseline_that_cannot_be_written_is_one_line(splitbrain, broken):
     code, out, err = splitbrain("gate", broken, "--write-baseline", "absent/known.json")
     assert (code, out, err.count("\n")) == (254, "", 1)
@@ -299,6 +300,7 @@ def test_a_baseline_that_is_not_one_is_one_line(splitbrain, tmp_path, content, s
     assert said in err
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("options", "said"),
     [
@@ -317,6 +319,7 @@ def test_bad_options_of_a_gate_are_one_line(splitbrain, options, said):
     assert all(word in err for word in said), err
 
 
+@pytest.mark.integration
 def test_on_github_it_annotates_and_fills_the_summary(splitbrain, broken, monkeypatch, tmp_path):
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary.md"))
@@ -330,6 +333,7 @@ def test_on_github_it_annotates_and_fills_the_summary(splitbrain, broken, monkey
     assert "The artefact splitbrain-night has an image of each" in text
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("sound")
 def test_a_summary_that_cannot_be_written_is_said_and_changes_no_decision(splitbrain, monkeypatch):
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
@@ -352,6 +356,7 @@ def test_two_campaigns_are_compared(splitbrain, broken):
     assert {one["count"] for one in summary(out)["not_run"]} == {2}, "another cell: nothing says that it is gone"
 
 
+@pytest.mark.integration
 def test_one_run_is_one_screen(splitbrain, broken):
     found = summary(splitbrain("runs", "--verdict", "invalid", "--json")[1])["runs"]
     code, out, _ = splitbrain("show", found[0]["run"])

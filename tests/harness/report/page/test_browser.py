@@ -19,6 +19,8 @@ from splitbrain.harness.report.page.content import build_report
 from support import ROOT
 from support.browser_page import VIEW, Opened
 
+pytestmark = pytest.mark.integration
+
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
@@ -50,7 +52,6 @@ def opened(browser: Browser, path: Path) -> Iterator[Opened]:
     one.close()
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("name", CAUSES)
 def test_the_cause_is_seen_without_scrolling(
     browser: Browser, name: str, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
@@ -63,7 +64,6 @@ def test_the_cause_is_seen_without_scrolling(
     opened.close()
 
 
-@pytest.mark.integration
 def test_whatever_a_history_says_is_only_text(browser: Browser, tmp_path: Path) -> None:
     hostile = "<img src=x onerror=alert(1)><script>alert(2)</script>\u202eevil" + "x" * 5000
     event = {"process": 0, "f": hostile, "key": hostile}
@@ -78,7 +78,6 @@ def test_whatever_a_history_says_is_only_text(browser: Browser, tmp_path: Path) 
     opened.close()
 
 
-@pytest.mark.integration
 def test_search_counts_what_matches(opened: Opened) -> None:
     opened.page.fill("#search", "key:0 type:read")
     wanted = opened.page.evaluate(
@@ -87,7 +86,6 @@ def test_search_counts_what_matches(opened: Opened) -> None:
     assert opened.page.inner_text("#found").startswith(f"{wanted} of ")
 
 
-@pytest.mark.integration
 def test_rows_have_the_name_that_the_selector_gives_them(browser: Browser, opened: Opened, tmp_path: Path) -> None:
     (tmp_path / "h.csv").write_text("process,f,value,start,end\n0,write,1,0,1\n1,read,1,2,3\n")
     (tmp_path / "h.html").write_text(build_report(tmp_path / "h.csv").render_html())
@@ -98,7 +96,6 @@ def test_rows_have_the_name_that_the_selector_gives_them(browser: Browser, opene
     of_file.close()
 
 
-@pytest.mark.integration
 def test_keys_zoom_pan_and_name_the_next_operation(opened: Opened) -> None:
     length = "axis.end - axis.begin"
     whole = opened.page.evaluate(length)

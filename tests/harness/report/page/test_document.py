@@ -44,6 +44,7 @@ def history(path: Path, *operations: tuple[int, str, object, object, str]) -> Pa
     return path
 
 
+@pytest.mark.integration
 def test_it_names_the_verdict_the_operations_and_the_faults_in_force(stale_read: Path) -> None:
     made = build_report(stale_read)
     page = made.render_html()
@@ -56,6 +57,7 @@ def test_it_names_the_verdict_the_operations_and_the_faults_in_force(stale_read:
     assert len(made.data.window.operations) == 2
 
 
+@pytest.mark.integration
 def test_every_operation_is_in_its_data(stale_read: Path) -> None:
     made = build_report(stale_read)
     invoked = sum(b'"invoke"' in line and b"nemesis" not in line for line in (stale_read / "history.jsonl").open("rb"))
@@ -63,6 +65,7 @@ def test_every_operation_is_in_its_data(stale_read: Path) -> None:
     assert len(made.data.operations.call_us) == invoked
 
 
+@pytest.mark.integration
 def test_nodes_show_who_led(stale_read: Path) -> None:
     nodes = build_report(stale_read).data.nodes
     assert [node.name for node in nodes] == ["n1", "n2", "n3", "n4", "n5"]
@@ -70,6 +73,7 @@ def test_nodes_show_who_led(stale_read: Path) -> None:
     assert terms == sorted(set(terms)), "one leader a term"
 
 
+@pytest.mark.integration
 def test_a_run_whose_history_was_not_kept_is_shown_by_its_results(stale_read: Path, tmp_path: Path) -> None:
     for name in ("results.json", "test.json"):
         shutil.copy(stale_read / name, tmp_path)
@@ -86,6 +90,7 @@ def test_a_valid_history_has_no_counterexample(tmp_path: Path) -> None:
     assert "red band" not in made.render_html()
 
 
+@pytest.mark.integration
 def test_the_legend_explains_the_band_of_the_counterexample(stale_read: Path) -> None:
     assert "red band: the time of the counterexample" in build_report(stale_read).render_html()
 
@@ -119,6 +124,7 @@ def test_a_long_history_is_thinned_but_not_around_the_counterexample(count: int,
         assert set(near) <= set(places)
 
 
+@pytest.mark.integration
 def test_what_a_run_has_found_is_not_checked_again(stale_read: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page = build_report(stale_read).render_html()
     monkeypatch.setattr(Register, "check", lambda *_: pytest.fail("it was checked"))
@@ -129,6 +135,7 @@ def test_what_a_run_has_found_is_not_checked_again(stale_read: Path, monkeypatch
     assert build_report(stale_read).render_html() == page
 
 
+@pytest.mark.integration
 def test_old_results_without_a_counterexample_have_the_same_page(stale_read: Path, tmp_path: Path) -> None:
     shutil.copytree(stale_read, tmp_path / "run")
     results = json.loads((stale_read / "results.json").read_text())

@@ -21,6 +21,8 @@ import pytest
 
 from splitbrain.harness.report.page.content import build_report
 
+pytestmark = pytest.mark.integration
+
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
@@ -95,7 +97,6 @@ def client(store: Path) -> Iterator[Client]:
     assert {path: os.lstat(path).st_mtime_ns for path in store.rglob("*")} == files, "it wrote to the store"
 
 
-@pytest.mark.integration
 def test_it_lists_runs_and_filters_them(client: Client) -> None:
     _, page = client.get("/")
     assert b"/store/test/failed/report.html" in page
@@ -107,7 +108,6 @@ def test_it_lists_runs_and_filters_them(client: Client) -> None:
         assert b"No run matches" in client.get(f"/?{query}")[1], query
 
 
-@pytest.mark.integration
 def test_a_shrunk_run_links_to_its_original_even_through_a_symlink(client: Client) -> None:
     link = re.search('id="original" href="([^"]*)"', client.get("/store/current/report.html")[1].decode())
     assert link
@@ -121,7 +121,6 @@ def test_a_wrong_filter_is_explained(client: Client, query: str) -> None:
     assert query.partition("=")[0] in page.decode()
 
 
-@pytest.mark.integration
 def test_it_shows_runs_and_follows_one_that_is_under_way(client: Client) -> None:
     response, page = client.get("/store/latest/report.html")
     assert b"no single correct copy" in page
@@ -169,7 +168,6 @@ def test_files_are_listed_and_sent_whatever_their_names(client: Client) -> None:
     assert len(zipfile.ZipFile(io.BytesIO(client.get("/zip/test/odd")[1])).namelist()) == len(ODD_NAMES)
 
 
-@pytest.mark.integration
 def test_a_run_is_sent_as_a_zip_archive_without_its_links(client: Client, store: Path) -> None:
     archive = zipfile.ZipFile(io.BytesIO(client.get("/zip/test/failed")[1]))
     assert archive.testzip() is None

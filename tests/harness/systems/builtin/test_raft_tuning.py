@@ -59,6 +59,7 @@ def test_the_settings_that_are_listed_exist():
     assert Raft.settings["reads"] == ("quorum", "lease", "local")
 
 
+@pytest.mark.integration
 def test_random_settings_are_those_of_the_seed_and_every_kind_is_drawn():
     drawn = [Raft.draw_tuning(Random(seed), clients=10) for seed in range(200)]
     assert drawn == [Raft.draw_tuning(Random(seed), clients=10) for seed in range(200)]
