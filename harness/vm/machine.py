@@ -88,7 +88,7 @@ class Machine:
 
     def _wait_for_message(self, messages: BinaryIO) -> mailbox.Message:
         deadline = self.create_deadline()
-        # A guest that hangs usually spins, which the deadline would take for progress until its bound.
+        # A guest that hangs usually spins, which the deadline would treat as progress until its bound.
         cpu_limit_s = read_cpu_s(self._process.pid) + SILENCE_S
         line = b""
         while not deadline.has_passed() and read_cpu_s(self._process.pid) < cpu_limit_s:

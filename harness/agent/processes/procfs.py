@@ -91,7 +91,7 @@ def _is_disk_busy() -> bool:
 
 
 def read_cpu_s(pid: int) -> float:
-    """Return the processor time that the threads of a process have used; 0 if it is gone."""
+    """Return the CPU time that the threads of a process have used; 0 if it is gone."""
     ticks = _read_stat(Path(f"/proc/{pid}/stat"))[11:13]
     return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 

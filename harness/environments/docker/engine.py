@@ -63,7 +63,7 @@ class DockerEngine:
             return await self.open(description, self._track_creation(description, call_and_close), deadline_s)
         except EnvironmentFailure as failure:
             if isinstance(failure.__cause__, TimeoutError):
-                # Its thread goes on, and may succeed just after the teardown has listed what to remove.
+                # Its thread continues, and may succeed just after the teardown has listed what to remove.
                 self._pending_creations[object()] = description
             raise
 
