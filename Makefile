@@ -52,7 +52,7 @@ test-nightly: test-setup ## run the tests that are long or need containers; NIGH
 	$(PYTEST) --tier nightly --night $(NIGHT) $(PYTEST_ARGS)
 
 # Exit code 5 means that these files have only quick tests.
-test-changed: test-setup ## run all but the quick tests of the folders that have changed since the commit BASE
+test-changed: test-setup ## run all but the quick tests of the folders that have changed since BASE (origin/main, or HEAD)
 	@files=$$($(VENV)/bin/python scripts/changed_tests.py "$(BASE)") && if [ -n "$$files" ]; then \
 	  $(PYTEST) --tier integration --tier release --tier nightly $$files $(PYTEST_ARGS) || [ $$? = 5 ]; fi
 

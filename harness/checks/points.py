@@ -49,7 +49,8 @@ def name_point(checks: Mapping[str, Check], faults: Sequence[FaultRow], rounds: 
         return replace(violation, shape=point.name) if is_vague else violation
 
     def amend(name: str, check: Check) -> Check:
-        check = replace(check, reason=f"{check.reason.rstrip('.')}. The last crash point was {point}, with {fault}.")
+        where = f"{point} (file {short(point.path)})"
+        check = replace(check, reason=f"{check.reason.rstrip('.')}. The last crash point was {where}, with {fault}.")
         if name not in ("recovery", "exits") or check.violation is None:
             return check
         others = [replace(other, violation=locate(other.violation)) for other in check.others]

@@ -69,6 +69,14 @@ class PointWatch(msgspec.Struct, frozen=True):
     context: str | None = None
     skipped_contexts: ContextsByPoint = {}
 
+    @property
+    def may_drop_context(self) -> bool:
+        """Whether the context is exact, as in a record. If that never comes, the program has probably changed.
+
+        Any other pattern was written by hand, and more likely has a mistake, which must not let the run pass.
+        """
+        return self.context is not None and self.context.startswith("^") and self.context.endswith("$")
+
 
 class CrashPoints:
     """The points of all nodes. `call` sends a verb to the disk layer of one. All may raise `EnvironmentFailure`."""

@@ -64,9 +64,9 @@ class Script(Struct, frozen=True):
     def build_watch(self, step: WaitForPoint, nodes: tuple[Node, ...]) -> PointWatch:
         """Return the watch of one of the steps, on these nodes."""
         waits = [other for other in self.steps if isinstance(other, WaitForPoint)]
-        if step != waits[-1]:
+        if step != waits[-1] or step.context is not None:
             return PointWatch(nodes, step.pattern, context=step.context)
-        return PointWatch(nodes, step.pattern, self.skipped, step.context, self.skipped_contexts)
+        return PointWatch(nodes, step.pattern, self.skipped, skipped_contexts=self.skipped_contexts)
 
 
 class Played(Struct):
@@ -231,17 +231,28 @@ class ScenarioPlayer:
             )
             self._played.reached.append(trigger.point)
         elif not self._is_cancelled():
-            self._played.steps[index:], self._played.has_missed = [], True
-            when = "while starting" if step.while_starting else f"within {step.seconds:g} s"
-            missing = f"no {'new ' if watch.skipped else ''}point that matches /{short(step.pattern)}/"
-            if step.context is not None and any(re.search(step.pattern, point) for point in self._played.passed):
-                missing += f" in context /{short(step.context)}/"
-                steps = list(script.steps)
-                steps[index] = replace(step, context=None)
-                self._played.fallback = replace(script, steps=steps)
-                self._played.warnings = warn_of_missed_context(watch)
-            raise _StepFailedError(f"{', '.join(watch.nodes)} reached {missing} {when}")
+            raise self._note_miss(step, script, index, watch)
         return trigger
+
+    def _note_miss(self, step: WaitForPoint, script: Script, index: int, watch: PointWatch) -> _StepFailedError:
+        """Record that the step has not reached its point, and return the error that says what came instead."""
+        played = self._played
+        played.has_missed = True
+        del played.steps[index:]
+        when = "while starting" if step.while_starting else f"within {step.seconds:g} s"
+        missing = f"no {'new ' if watch.skipped else ''}point that matches /{short(step.pattern)}/"
+        problem = f"{', '.join(watch.nodes)} reached {missing} {when}"
+        points = [point for point in played.passed if re.search(step.pattern, point)]
+        if step.context is None or not points:
+            return _StepFailedError(problem)
+
+        if watch.may_drop_context:
+            steps = list(script.steps)
+            steps[index] = replace(step, context=None)
+            played.fallback = replace(script, steps=steps)
+            played.warnings = warn_of_missed_context(watch)
+        seen = ", ".join(f"`{context}`" for point in points for context in played.passed[point])
+        return _StepFailedError(f"{problem} in context /{short(step.context)}/; its contexts were {short(seen, 600)}")
 
     async def _have_started(self, nodes: Sequence[Node]) -> bool:
         statuses, has_leader = await self._cluster.statuses(nodes), self._cluster.system.has_leader

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from random import Random
 
 from msgspec.structs import replace
@@ -168,18 +169,20 @@ class TriggerScheduler:
     async def _start_at_scheduled_point(self, window: FaultWindow, resolved: Mapping[str, object] | None) -> bool:
         """Start the fault at its point, and return whether that came in time.
 
-        Its context gets three quarters of the time that is left. If it does not come, any other will do.
+        A recorded context gets three quarters of the time that is left. If it does not come, any other will do.
         """
+        start = partial(self._start_at_point, window.fault, window.asked, resolved=resolved)
         watch = PointWatch(self._environment.nodes, str(window.asked[AT]), context=window.context)
-        if window.context is not None:
-            last_ns = self._deadlines.last_begin_ns
-            until_ns = last_ns - (last_ns - self._environment.now_ns()) // 4
-            if await self._start_at_point(window.fault, window.asked, watch, resolved, until_ns) is not None:
-                return True
-        completion = await self._start_at_point(window.fault, window.asked, replace(watch, context=None), resolved)
-        if completion is not None and window.context is not None:
-            self.warnings |= warn_of_missed_context(watch)
-        return completion is not None
+        if not watch.may_drop_context:
+            return await start(watch) is not None
+        last_ns = self._deadlines.last_begin_ns
+        until_ns = last_ns - (last_ns - self._environment.now_ns()) // 4
+        if await start(watch, until_ns=until_ns) is not None:
+            return True
+        if await start(replace(watch, context=None)) is None:
+            return False
+        self.warnings |= warn_of_missed_context(watch)
+        return True
 
     async def _start_at_point(
         self,

@@ -1,5 +1,6 @@
 """The order in which the sweep tries the calls at its points, on a model of a program that makes them in a cycle."""
 
+import dataclasses
 from random import Random
 
 import msgspec
@@ -8,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from splitbrain import simulate
 from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.contexts import MAX_CONTEXTS
@@ -125,3 +127,11 @@ def test_a_context_that_is_no_pattern_is_refused(context):
     assert not find_schedule_problems([window])
     assert find_schedule_problems([replace(window, context=context)])
     assert find_schedule_problems([replace(window, asked={"target": "one"})])
+
+
+@pytest.mark.integration
+def test_an_exported_test_that_passes_in_another_context_warns():
+    run = simulate(seed=1, nodes=1, nemesis="none", rate=50, time_limit=1)
+    missed = dataclasses.replace(run, results=replace(run.results, warnings={"context": "it did not come"}))
+    with pytest.warns(UserWarning, match="it did not come"):
+        missed.assert_valid()

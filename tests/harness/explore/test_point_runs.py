@@ -123,8 +123,8 @@ def test_the_second_call_at_a_point_is_crashed_and_replayed(run, splitbrain, fau
 @pytest.mark.parametrize(
     "wait",
     [
-        "wait up to 3s for any to reach /after write log/ in context /removed/",
-        "wait up to 30s for any to reach /after rename identity/ in context /removed/ while starting",
+        "wait up to 3s for any to reach /after write log/ in context /^removed$/",
+        "wait up to 30s for any to reach /after rename identity/ in context /^removed$/ while starting",
     ],
     ids=["service", "first start"],
 )
@@ -133,6 +133,21 @@ def test_a_point_whose_context_is_gone_is_tried_in_any_with_a_warning(run, wait)
     assert results["verdict"] == "valid", results["reason"]
     assert list_hits(results)
     assert "removed" in results["warnings"]["context"]
+
+
+@pytest.mark.slow
+def test_a_bug_that_has_moved_to_another_context_is_still_found(run):
+    results = run(
+        "copies,entries=10", ["wait up to 3s for any to reach /unlink copy/ in context /^removed$/", KILL], 120
+    )
+    assert (results["verdict"], results["faults"][-1]["point"]["path"]) == ("invalid", "copy.2")
+
+
+@pytest.mark.slow
+def test_a_mistyped_context_does_not_pass_and_the_real_ones_are_listed(run):
+    results = run("none", [UPDATE, "wait up to 2s for any to reach /after write log/ in context /snyc/", KILL])
+    assert (results["verdict"], results["faults"]) == ("unknown", [])
+    assert "after sync log.# (write)" in results["reason"]
 
 
 @pytest.mark.slow
