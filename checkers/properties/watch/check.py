@@ -73,7 +73,10 @@ def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat
 def _rank(violation: Contradiction) -> tuple[bool, int, bool]:
     """Order causes before their effects. A write whose revision goes back often takes that of another."""
     anomaly = violation.anomaly
-    return anomaly not in _CAUSES, violation.blocked.return_rank, anomaly is AnomalyName.CONFLICTING_REVISIONS
+    operation = violation.blocked
+    # A stream may show such a write at its true revision, as if invented, before the write itself has returned.
+    moment = operation.call_rank if anomaly is AnomalyName.REVISION_GOES_BACK else operation.return_rank
+    return anomaly not in _CAUSES, moment, anomaly is AnomalyName.CONFLICTING_REVISIONS
 
 
 def _check_log(log: Log, model: WatchModel) -> tuple[Order, str]:

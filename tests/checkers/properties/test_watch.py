@@ -173,3 +173,14 @@ def test_without_revisions_there_is_no_false_alarm_and_no_miss_without_a_caveat(
         is_valid, result = watch_oracle.compare(seed, silent_share=0.7)
         may_miss = "partly checked" in result.reason
         assert result.verdict == ("valid" if is_valid or may_miss else "invalid"), seed
+
+
+@pytest.mark.parametrize("poll_returns", [8, 10], ids=["before the delete", "after it"])
+def test_a_revision_that_goes_back_is_named_whichever_reply_comes_first(poll_returns):
+    reply = {"events": [[7, "d", None]], "through": 7}
+    history = [
+        Operation(process=0, f="put", value=["d", 1], result=5, call_time=0, return_time=1),
+        Operation(process=0, f="delete", value="d", result=2, call_time=2, return_time=9),
+        Operation(process=1, f="watch", value=[0, 5], result=reply, call_time=3, return_time=poll_returns),
+    ]
+    assert "revision goes back" in check(history, "watch").reason
