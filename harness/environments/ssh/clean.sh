@@ -9,6 +9,10 @@ set -eu
 PATH=$PATH:/usr/sbin:/sbin
 directory=$1 prefix=$2
 
+# Both waits end as soon as they can. On a busy machine, a killed process or the holder of the lock may run late.
+lock_wait_s=100
+max_kill_attempts=300
+
 case $directory in
 /*/splitbrain-????????) ;;
 *)
@@ -77,7 +81,7 @@ kill_processes() {
             esac
         done
         attempts=$((attempts + 1))
-        [ "$attempts" -lt 50 ] || { echo "processes that cannot be killed: $targets" >&2 && exit 1; }
+        [ "$attempts" -lt "$max_kill_attempts" ] || { echo "processes that cannot be killed: $targets" >&2 && exit 1; }
         sleep 0.1
     done
 }
@@ -107,7 +111,7 @@ remove_chains() {
         command -v "$program-save" >/dev/null || continue
         removal=$(chain_removal_script "$program")
         [ -n "$removal" ] || continue
-        printf '%s\n' "$removal" | "$program-restore" --wait 5 --noflush
+        printf '%s\n' "$removal" | "$program-restore" --wait "$lock_wait_s" --noflush
         case $program in ip6tables) what="IPv6 chain" ;; *) what=chain ;; esac
         printf '%s\n' "$removal" | sed -n "s/^-X /removed $what /p"
     done
