@@ -26,7 +26,6 @@ BLOCK = re.compile(r"(?P<prose>.*?)^```(?P<language>\w+)\n(?P<code>.*?)^```", re
 FILE_NAME = re.compile(r"`(\w+\.(?:py|toml))`:$", re.MULTILINE)
 EXIT_CODE = re.compile(r"<!-- exit code (\d+) -->")
 LABEL = re.compile(r"^[a-z][a-z ]*?(?=  |:)", re.MULTILINE)
-MAX_ATTEMPTS = 3
 WORKFLOW = ".github/workflows/splitbrain-kv.yml"
 
 
@@ -45,26 +44,19 @@ def apply_diff(diff: str, path: Path) -> None:
 
 
 def run_commands(commands: str, directory: Path, exit_code: int) -> str:
-    """Return the output of a block of commands.
-
-    The tutorial tells the reader to repeat a command whose verdict differs: on a busy machine a run can be unknown, and
-    it can miss the bug by chance. A false alarm is never tolerated.
-    """
+    """Return the output of a block of commands."""
     script = f"[ ! -d .venv ] || . .venv/bin/activate\n{commands}"
     python = Path(sys.executable).resolve()  # outside of the virtual environment of the tests
     variables = {**os.environ, "PATH": f"{python.parent}:/usr/sbin:/usr/bin:/sbin:/bin"}
-    for _ in range(MAX_ATTEMPTS):
-        done = subprocess.run(
-            ["bash", "-ec", script], cwd=directory, env=variables, capture_output=True, text=True, timeout=600
-        )
-        output = done.stdout + done.stderr
-        print(f"$ {commands}{output}")
-        is_invalid = re.search(r"\binvalid: ", output) is not None
-        if done.returncode == exit_code and (is_invalid or exit_code == 0):
-            return output
-        if is_invalid or done.returncode not in (0, 1, 2):
-            break
-    pytest.fail(f"{commands}: exit code {done.returncode}, but the tutorial says {exit_code}")
+    done = subprocess.run(
+        ["bash", "-ec", script], cwd=directory, env=variables, capture_output=True, text=True, timeout=600
+    )
+    output = done.stdout + done.stderr
+    print(f"$ {commands}{output}")
+    assert done.returncode == exit_code, commands
+    if exit_code != 0:  # pytest also exits with 1 if the run is unknown
+        assert re.search(r"\binvalid: ", output), commands
+    return output
 
 
 @pytest.mark.slow

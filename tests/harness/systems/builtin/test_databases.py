@@ -12,6 +12,7 @@ import pytest
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.systems import SYSTEMS
 from support.preloaded import run_forked
+from support.real_runs import assert_correct_under_faults
 from support.sweeps import sweep
 
 DATABASES = {
@@ -24,9 +25,10 @@ DATABASES = {
 """A file that each installs."""
 WORKAROUNDS = {"zookeeper": ["--tuning", "rejoin=snapshot"]}
 """ZooKeeper 3.8.0 really loses writes in a few runs of a hundred: see docs/bugs-found.md."""
-STALE = ["--nemesis", "partition:interval=3,packets:delay:interval=3", "--time-limit", "6"]
-LOST = ["--workload", "set", "--nemesis", "partition:leader:interval=10", "--time-limit", "20"]
-"""Options with which clients usually meet a stale copy, or miss what a new leader never had."""
+STALE = ["--nemesis", "partition:interval=3,packets:delay:interval=3"]
+LOST = ["--workload", "set", "--scenario", str(Path(__file__).with_name("isolated_leader.toml"))]
+"""Options with which clients meet a stale copy, or miss what a new leader never had."""
+UNTIL_CAUGHT = ["--fail-fast", "--time-limit", "120", "--seed", "2"]
 PATIENT = ["--operation-timeout", "15"]
 """For runs in which no fault blocks a client. On a busy machine, a commit may take longer than the default second."""
 WEAK = [
@@ -126,25 +128,18 @@ def test_libfaketime_refuses_a_go_program_with_the_reason(tmp_path):
 @pytest.mark.waits
 @pytest.mark.parametrize("system", DATABASES)
 def test_a_database_holds_under_all_faults_in_containers(system, tmp_path):
-    """Faults that overlap can keep a database down for most of a short run. Only then does another seed get a turn."""
     options = ["--nemesis", "partition,kill,pause,packets", "--time-limit", "20", *WORKAROUNDS.get(system, ())]
-    for seed in ("1", "2", "3"):
-        done = start(system, "docker", tmp_path / seed, *options, "--seed", seed)
-        if "\nunknown: inconclusive: " not in done.stdout:
-            break
-    assert done.returncode == 0, done.stdout + done.stderr
+    done = start(system, "docker", tmp_path / "run", *options, "--seed", "1")
+    assert done.returncode in (0, 2), done.stdout + done.stderr
+    assert_correct_under_faults((tmp_path / "run" / "results.json").read_text())
 
 
 @pytest.mark.slow
 @pytest.mark.rotated
 @pytest.mark.parametrize(("system", "tuning", "options"), WEAK)
 def test_a_weak_setting_is_caught(system, tuning, options, tmp_path):
-    """Clients need some luck, so there are three runs, with seeds that partition early enough."""
-    for seed in ("2", "3", "4"):
-        results = run(system, "local", tmp_path / seed, "--tuning", tuning, *options, "--seed", seed)
-        if results["verdict"] == "invalid":
-            return
-    pytest.fail(f"never caught; the last run: {results['reason']}")
+    results = run(system, "local", tmp_path / "run", "--tuning", tuning, *options, *UNTIL_CAUGHT)
+    assert results["verdict"] == "invalid", results["reason"]
 
 
 @pytest.mark.slow
@@ -161,7 +156,5 @@ def test_the_compare_and_set_of_nats_2_9_10_is_caught(tmp_path):
     program = DATABASES["nats"]
     if not Path(program).exists() or b"v2.9.10" not in subprocess.check_output([program, "-v"], timeout=60):
         pytest.skip("NATS 2.9.10 is not installed")
-    options = ["--workload", "cas-register", "--nemesis", "none", "--time-limit", "5"]
-    assert any(
-        run("nats", "local", tmp_path / seed, *options, "--seed", seed)["verdict"] == "invalid" for seed in "234"
-    )
+    results = run("nats", "local", tmp_path / "run", "--workload", "cas-register", "--nemesis", "none", *UNTIL_CAUGHT)
+    assert results["verdict"] == "invalid", results["reason"]
