@@ -70,12 +70,19 @@ class PointWatch(msgspec.Struct, frozen=True):
     skipped_contexts: ContextsByPoint = {}
 
     @property
-    def may_drop_context(self) -> bool:
-        """Whether the context is exact, as in a record. If that never comes, the program has probably changed.
-
-        Any other pattern was written by hand, and more likely has a mistake, which must not let the run pass.
-        """
+    def has_exact_context(self) -> bool:
+        """Whether the context is written as in a record. If that never comes, the program has probably changed."""
         return self.context is not None and self.context.startswith("^") and self.context.endswith("$")
+
+    def list_contexts(self, passed: ContextsByPoint) -> list[str]:
+        """Return the contexts in which the nodes have passed the points that match the pattern."""
+        found: set[str] = set()
+        for point, contexts in passed.items():
+            # Nodes do not report the point before a write. It has the contexts of the one after it.
+            names = (point, re.sub("^after ", "before ", point))
+            if any(re.search(self.pattern, name) for name in names):
+                found.update(contexts)
+        return sorted(found)
 
 
 class CrashPoints:

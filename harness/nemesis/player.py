@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import filterfalse
 from random import Random
@@ -12,7 +11,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch
+from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch, format_exact_pattern
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
@@ -53,6 +52,9 @@ class Script(Struct, frozen=True):
     The last wait for a point passes by the `skipped` ones, and by others in their `skipped_contexts`. If it
     `is_episode`, a wait for an update is prompt, and under a fault it ends once a node has exited by itself. Other
     scenarios must keep their timing in the simulator.
+
+    If a wait has missed its context, `substitutes` has those that came instead and are still to be tried. The script is
+    played once for each, because a change to the program may have moved the bug to any call at the point.
     """
 
     steps: Sequence[Step]
@@ -60,13 +62,32 @@ class Script(Struct, frozen=True):
     is_watched: bool = False
     is_episode: bool = False
     skipped_contexts: ContextsByPoint = {}
+    substitutes: Mapping[WaitForPoint, Sequence[str]] = {}
+
+    @property
+    def _waits(self) -> list[WaitForPoint]:
+        return [step for step in self.steps if isinstance(step, WaitForPoint)]
 
     def build_watch(self, step: WaitForPoint, nodes: tuple[Node, ...]) -> PointWatch:
         """Return the watch of one of the steps, on these nodes."""
-        waits = [other for other in self.steps if isinstance(other, WaitForPoint)]
-        if step != waits[-1] or step.context is not None:
+        if step in self.substitutes:
+            # If only another wait has substitutes left, this one takes any context.
+            any_substitute = "|".join(map(format_exact_pattern, self.substitutes[step]))
+            return PointWatch(nodes, step.pattern, context=any_substitute or None)
+        if step != self._waits[-1] or step.context is not None:
             return PointWatch(nodes, step.pattern, context=step.context)
         return PointWatch(nodes, step.pattern, self.skipped, skipped_contexts=self.skipped_contexts)
+
+    def drop_substitutes(self, reached: Sequence[Point]) -> Script | None:
+        """Return the script without the substitutes that its waits have reached. None if that was all, or none."""
+        tried = {(step, point.context) for step, point in zip(self._waits, reached, strict=False)}
+        untried = {
+            step: [context for context in contexts if (step, context) not in tried]
+            for step, contexts in self.substitutes.items()
+        }
+        if untried == self.substitutes or not any(untried.values()):
+            return None
+        return replace(self, substitutes=untried)
 
 
 class Played(Struct):
@@ -86,7 +107,7 @@ class Played(Struct):
     reached: list[Point] = []
     """The point at which each wait for one has ended."""
     fallback: Script | None = None
-    """The script to play next, if a point came only in other contexts than its step asked for. `warnings` says so."""
+    """The script to play next, because it has `substitutes` left. `warnings` names the context that they replace."""
     warnings: Mapping[str, str] = {}
 
 
@@ -133,6 +154,8 @@ class ScenarioPlayer:
                 self._played.problem = f"step {index + 1}: {error}"
                 break
             previous_began_ns, self._played.completed = began_ns, index + 1
+        if self._played.fallback is None:
+            self._played.fallback = script.drop_substitutes(self._played.reached)
         await self._points.end()
         while self._active and not self._is_cancelled():
             await self._stop(self._active[0])
@@ -242,17 +265,15 @@ class ScenarioPlayer:
         when = "while starting" if step.while_starting else f"within {step.seconds:g} s"
         missing = f"no {'new ' if watch.skipped else ''}point that matches /{short(step.pattern)}/"
         problem = f"{', '.join(watch.nodes)} reached {missing} {when}"
-        points = [point for point in played.passed if re.search(step.pattern, point)]
-        if step.context is None or not points:
+        contexts = watch.list_contexts(played.passed)
+        if watch.context is None or not contexts:
             return _StepFailedError(problem)
 
-        if watch.may_drop_context:
-            steps = list(script.steps)
-            steps[index] = replace(step, context=None)
-            played.fallback = replace(script, steps=steps)
+        if watch.has_exact_context and step not in script.substitutes:
+            played.fallback = replace(script, substitutes={**script.substitutes, step: contexts})
             played.warnings = warn_of_missed_context(watch)
-        seen = ", ".join(f"`{context}`" for point in points for context in played.passed[point])
-        return _StepFailedError(f"{problem} in context /{short(step.context)}/; its contexts were {short(seen, 600)}")
+        seen = ", ".join(f"`{context}`" for context in contexts)
+        return _StepFailedError(f"{problem} in context /{short(watch.context)}/; its contexts were {short(seen, 600)}")
 
     async def _have_started(self, nodes: Sequence[Node]) -> bool:
         statuses, has_leader = await self._cluster.statuses(nodes), self._cluster.system.has_leader

@@ -173,7 +173,7 @@ class TriggerScheduler:
         """
         start = partial(self._start_at_point, window.fault, window.asked, resolved=resolved)
         watch = PointWatch(self._environment.nodes, str(window.asked[AT]), context=window.context)
-        if not watch.may_drop_context:
+        if not watch.has_exact_context:
             return await start(watch) is not None
         last_ns = self._deadlines.last_begin_ns
         until_ns = last_ns - (last_ns - self._environment.now_ns()) // 4

@@ -209,11 +209,9 @@ class PointWatcher:
 
 
 def warn_of_missed_context(watch: PointWatch) -> dict[str, str]:
-    """Return the warning, by topic, that the watch was repeated without its context.
+    """Return the warning, by topic, that the watch was repeated in other contexts.
 
     That is better than to give up, because the fix of a bug often keeps the point and changes the call before it.
     """
     missed = f"no node reached /{short(watch.pattern, 200)}/ in context /{short(watch.context or '', 200)}/"
-    return {
-        "context": f"{missed}, so the point was tried in any context; if the program has changed, update the context"
-    }
+    return {"context": f"{missed}, so other contexts were tried; if the program has changed, update the context"}

@@ -174,7 +174,7 @@ class ExploredRounds:
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
         self._warnings |= played.warnings
-        self._fallback = played.fallback
+        self._fallback = None if has_failed else played.fallback
         if self._aim is None or self._fallback is not None:
             return
         aim = self._aim

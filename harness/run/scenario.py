@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from random import Random
 
@@ -11,7 +10,6 @@ from msgspec.structs import replace
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.environments.points import ContextsByPoint
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, list_specs, split_rounds
@@ -27,8 +25,6 @@ class ScenarioRounds:
         self._rounds, self._time_limit_s = split_rounds(test.steps), test.time_limit_s
         self._count = 0
         self._fallback: Script | None = None
-        self._hits = Counter[tuple[str, str | None]]()
-        """How often each point was reached in each context."""
         self._warnings: dict[str, str] = {}
         self.fault_specs = tuple(list_specs(test.steps))
         self.records_steps = len(self._rounds) > 1 or any(isinstance(step, WaitForPoint) for step in self._rounds[0])
@@ -47,21 +43,10 @@ class ScenarioRounds:
         return faults[self.fault_specs.index(spec)]
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
-        self._hits.update((point.name, point.context) for point in played.reached)
         self._warnings |= played.warnings
-        if played.fallback is None:
-            self._fallback = None
+        self._fallback = played.fallback
+        if self._fallback is None:
             self._count += 1
-        else:
-            self._fallback = replace(played.fallback, skipped_contexts=self._list_tried_contexts(played.passed))
-
-    def _list_tried_contexts(self, passed: ContextsByPoint) -> ContextsByPoint:
-        """Return the contexts that were hit more often than another. A change may have moved the bug to any call."""
-        tried = {}
-        for point, contexts in passed.items():
-            fewest = min(self._hits[point, context] for context in contexts)
-            tried[point] = [context for context in contexts if self._hits[point, context] > fewest]
-        return tried
 
     def amend(self, results: Results) -> Results:
         return replace(results, warnings={**results.warnings, **self._warnings})

@@ -6,8 +6,10 @@ import subprocess
 import sys
 import tomllib
 
+import msgspec
 import pytest
 
+from splitbrain.harness.explore.sweep import Failure, Sweep
 from support import ROOT, crashing_store
 from support.layers import require_layers
 from support.local_commands import run_command
@@ -125,10 +127,11 @@ def test_the_second_call_at_a_point_is_crashed_and_replayed(run, splitbrain, fau
     [
         "wait up to 3s for any to reach /after write log/ in context /^removed$/",
         "wait up to 30s for any to reach /after rename identity/ in context /^removed$/ while starting",
+        "wait up to 3s for any to reach /before write log/ in context /^removed$/",
     ],
-    ids=["service", "first start"],
+    ids=["service", "first start", "before a write"],
 )
-def test_a_point_whose_context_is_gone_is_tried_in_any_with_a_warning(run, wait):
+def test_a_point_whose_context_is_gone_is_tried_in_others_with_a_warning(run, wait):
     results = run("none", [wait, KILL])
     assert results["verdict"] == "valid", results["reason"]
     assert list_hits(results)
@@ -136,11 +139,24 @@ def test_a_point_whose_context_is_gone_is_tried_in_any_with_a_warning(run, wait)
 
 
 @pytest.mark.slow
-def test_a_bug_that_has_moved_to_another_context_is_still_found(run):
-    results = run(
-        "copies,entries=10", ["wait up to 3s for any to reach /unlink copy/ in context /^removed$/", KILL], 120
-    )
+def test_a_bug_that_has_moved_to_another_context_is_still_found_after_the_time_limit(run):
+    results = run("copies,entries=10", ["wait up to 3s for any to reach /unlink copy/ in context /^removed$/", KILL])
     assert (results["verdict"], results["faults"][-1]["point"]["path"]) == ("invalid", "copy.2")
+
+
+@pytest.mark.slow
+def test_a_retry_follows_its_bug_to_another_context(run, tmp_path):
+    arguments = ("copies,entries=10", "explore:points-service,-disk")
+    run(*arguments, seconds=0.1)
+    (path,) = tmp_path.glob("store/.points/*.json")
+    failure = Failure("points-service", "after unlink copy.# (write)", "kill", seed=1, draw=1, context="removed")
+    path.write_bytes(msgspec.json.encode(Sweep(failures=[failure])))
+
+    results = run(*arguments)
+
+    point = results["faults"][-1]["point"]
+    assert (results["verdict"], point["path"]) == ("invalid", "copy.2")
+    assert [stored["context"] for stored in json.loads(path.read_text())["failures"]] == [point["context"]]
 
 
 @pytest.mark.slow
