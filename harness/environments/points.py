@@ -76,13 +76,13 @@ class PointWatch(msgspec.Struct, frozen=True):
 
     def list_contexts(self, passed: ContextsByPoint) -> list[str]:
         """Return the contexts in which the nodes have passed the points that match the pattern."""
-        found: set[str] = set()
+        matching: set[str] = set()
         for point, contexts in passed.items():
             # Nodes do not report the point before a write. It has the contexts of the one after it.
             names = (point, re.sub("^after ", "before ", point))
             if any(re.search(self.pattern, name) for name in names):
-                found.update(contexts)
-        return sorted(found)
+                matching.update(contexts)
+        return sorted(matching)
 
 
 class CrashPoints:
