@@ -73,8 +73,9 @@ def _find_users(helper: str) -> set[Path]:
     tests = set()
     while helpers:
         name = re.escape(helpers.pop())
-        # For example `from support.paxos import`, `from support import ROOT, paxos` or `SUPPORT / "paxos.py"`.
-        mention = re.compile(rf"support(\.| import .*)\b{name}\b|SUPPORT / .{name}\b")
+        # For example `from support.paxos import`, `from support import ROOT, paxos`, `SUPPORT / "paxos.py"`
+        # or `with_name("paxos.py")`.
+        mention = re.compile(rf"support(\.| import .*)\b{name}\b|SUPPORT / .{name}\b|with_name\(.{name}\b")
         for path in [path for path, text in unused.items() if mention.search(text)]:
             del unused[path]
             if path.is_relative_to(TESTS / "support"):

@@ -128,6 +128,7 @@ def test_a_forked_command_that_hangs_prints_its_stack_and_the_next_one_runs(tmp_
         ("harness/report/bug/document.py", "harness/report/test_bug.py"),
         ("harness/environments/ssh/login.py", "conformance/test_ssh_runs.py"),
         ("tests/support/crashing_store.py", "harness/evidence/test_retries.py"),
+        ("tests/support/paxos_server.py", "harness/nemesis/faults/test_nodes.py"),
         ("tests/harness/compose/projects/store.py", "harness/compose/test_shapes.py"),
         ("tests/harness/test_cli.py", "harness/test_cli.py"),
         ("docs/explore.md", "test_docs.py"),
