@@ -51,7 +51,12 @@ def play(tmp_path, system, place, steps, *more):
 
 
 def in_turn(*faults):
-    return [step for fault in faults for step in ("wait 1s", f"start {fault}", f"stop {re.split('[ :]', fault)[0]}")]
+    """Return steps that inject each fault into a cluster that serves. In the outage of another, it would not count."""
+    steps = []
+    for fault in faults:
+        name = re.split("[ :]", fault)[0]
+        steps += ["wait 1s", f"wait up to {DEADLINE_S}s for an update", f"start {fault}", f"stop {name}"]
+    return steps
 
 
 @pytest.fixture

@@ -11,11 +11,13 @@ import os
 import random
 import signal
 import sys
+import time
 import zlib
 from contextlib import suppress
 from pathlib import Path
 
 PORT, PEER_TIMEOUT_S = 7000, 0.15
+CLIENT_TIMEOUT_S = 0.8
 number, missing_log, short_log, on_sigterm, *addresses = sys.argv[1:]
 peers = [address for index, address in enumerate(addresses) if index != int(number)]
 log, length = Path("data/log"), Path("data/length")
@@ -98,7 +100,10 @@ async def collect(key, ballot, *value):
 
 
 async def propose(key, *value):
+    arrived_s = time.monotonic()
     async with locks.setdefault(key, asyncio.Lock()):
+        if time.monotonic() - arrived_s > CLIENT_TIMEOUT_S:
+            return None  # on a busy machine, requests that nobody waits for would keep all new ones waiting
         for attempt in range(6):
             await asyncio.sleep(random.random() * 0.005 * attempt)
             ballot = (registers.get(key, [0])[0] // 100 + 1) * 100 + int(number)
