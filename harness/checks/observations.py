@@ -17,6 +17,7 @@ from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.environments.base import Capability, Node
 from splitbrain.harness.nemesis.impact import Second
+from splitbrain.harness.nemesis.substitution import Substitution
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.systems.program import Program
 
@@ -67,7 +68,7 @@ class RunObservations(msgspec.Struct):
     - `missing_update`: why an episode could not begin, although the cluster was healed.
     - `is_first_start`: whether the faults hit the first start. An earlier cluster has then served clients without them.
     - `points`: how often the nodes came to each crash point; None without the disk layer.
-    - `warnings`: where the nemesis did less than was asked, by topic.
+    - `substitutions`: the recorded contexts of crash points that did not come.
     - `ended_early_ns`: when `--fail-fast` saw a violation.
     - `main_phase_ends_ns`: when each main phase ended, if the time limit did not decide that.
     - `programs`, `images` and `system_version`: what the nodes run, which is found out once the cluster has formed.
@@ -113,4 +114,4 @@ class RunObservations(msgspec.Struct):
     programs: Mapping[Node, Program] = {}
     images: Mapping[str, str] = {}
     system_version: str = ""
-    warnings: Mapping[str, str] = {}
+    substitutions: Sequence[Substitution] = ()

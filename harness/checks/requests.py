@@ -26,6 +26,7 @@ from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault, list_alternatives
 from splitbrain.harness.nemesis.selection import is_skipped, missing_capabilities, select_layers
+from splitbrain.harness.nemesis.substitution import describe_substitutions
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.test import Test
 
@@ -58,6 +59,8 @@ class Requests:
         names = [*{spec.name: None for spec in test.nemesis if not is_skipped(spec.name, self.skipped)}]
         if test.profile and test.has_rounds and (faults or self._unused):  # episodes use only some of the faults
             names = [*{row.fault: None for row in faults}]
+        if unfinished := [substitution for substitution in self._observations.substitutions if substitution.problem]:
+            return Check(Verdict.UNKNOWN, f"inconclusive: {describe_substitutions(unfinished)}")
         if (missed := describe_missed_point(test, faults)) is not None:
             return Check(Verdict.UNKNOWN, f"inconclusive: {missed}")
         if test.nemesis and not names and not self._unused:

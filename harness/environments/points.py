@@ -44,9 +44,28 @@ def format_exact_pattern(name: str) -> str:
     return "^" + re.sub(r"[.^$*+?{}\[\]\\|()]", r"\\\g<0>", name) + "$"
 
 
+def is_exact_pattern(pattern: str | None) -> bool:
+    """Return whether the pattern is written as in a record. If nothing matches it, the program has probably changed."""
+    return pattern is not None and pattern.startswith("^") and pattern.endswith("$")
+
+
 def format_context_pattern(context: str | None) -> str | None:
     """Return a regular expression that matches only this context. None stands for any."""
     return None if context is None else format_exact_pattern(context)
+
+
+def format_choice_pattern(contexts: Iterable[str]) -> str:
+    """Return a regular expression that matches only these contexts."""
+    return "|".join(map(format_exact_pattern, contexts))
+
+
+def add_points_before(passed: ContextsByPoint) -> ContextsByPoint:
+    """Return the points together with the one before each call, which has the same contexts.
+
+    Nodes do not report the point before a write, at which an I/O error aims.
+    """
+    before = {re.sub("^after ", "before ", point): contexts for point, contexts in passed.items()}
+    return {**before, **passed}
 
 
 def group_contexts(pairs: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
@@ -69,18 +88,11 @@ class PointWatch(msgspec.Struct, frozen=True):
     context: str | None = None
     skipped_contexts: ContextsByPoint = {}
 
-    @property
-    def has_exact_context(self) -> bool:
-        """Whether the context is written as in a record. If that never comes, the program has probably changed."""
-        return self.context is not None and self.context.startswith("^") and self.context.endswith("$")
-
     def list_contexts(self, passed: ContextsByPoint) -> list[str]:
         """Return the contexts in which the nodes have passed the points that match the pattern."""
         matching: set[str] = set()
-        for point, contexts in passed.items():
-            # Nodes do not report the point before a write. It has the contexts of the one after it.
-            names = (point, re.sub("^after ", "before ", point))
-            if any(re.search(self.pattern, name) for name in names):
+        for point, contexts in add_points_before(passed).items():
+            if re.search(self.pattern, point):
                 matching.update(contexts)
         return sorted(matching)
 

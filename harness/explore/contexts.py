@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from splitbrain.harness.environments.points import ContextsByPoint
+from splitbrain.harness.environments.points import ContextsByPoint, add_points_before
 from splitbrain.harness.untrusted import Count
 
 PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
@@ -44,9 +44,7 @@ class Contexts(Struct):
         hits = self.hits.get(profile, {}).get(point)
         if not hits:
             return None
-        by_point = self.reachable.get(activity, {})
-        # Nodes do not report the point before a write, at which an I/O error aims. It has the contexts of its call.
-        reachable = by_point.get(point) or by_point.get(f"after {point.removeprefix('before ')}", [])
+        reachable = add_points_before(self.reachable.get(activity, {})).get(point, [])
         if len(hits) >= MAX_CONTEXTS:
             reachable = [context for context in reachable if context in hits]
         return min((hits.get(context, {}).get(crash, 0) for context in reachable), default=None)

@@ -338,6 +338,11 @@ class Sweep(Struct):
             is_forgotten = passed.passes >= _PASSES_TO_FORGET[crash.crash]
             self.failures = others if is_forgotten else [*others, passed]
 
+    def forget_contexts(self, failure: Failure) -> None:
+        """Let the retries of the failure take any call at its points."""
+        widened = replace(failure, context=None, first_context=None)
+        self.failures = [widened if other == failure else other for other in self.failures]
+
     def merge(self, other: Sweep) -> None:
         """Add what a copy of this sweep has learned elsewhere. Both have the hits from before the copy."""
         for profile, points in other.hits.items():

@@ -7,15 +7,16 @@ accidentally leave one active.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import groupby, pairwise
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.harness.environments.points import is_exact_pattern
 from splitbrain.harness.escape import short
-from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, nemesis
+from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, Until, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
 from splitbrain.harness.nemesis.fault import AT, find_trigger_problem, has_trigger
@@ -188,16 +189,46 @@ class Script(Struct, frozen=True):
         return self
 
 
-def main_phase_generator(operations: Generator, schedule: Sequence[FaultWindow], limit_s: float) -> Generator:
+class _ExtensibleLimit(Struct, frozen=True):
+    """Runs a generator to its time limit, and beyond it until `may_end()`."""
+
+    limited: TimeLimit
+    may_end: Callable[[], bool]
+
+    def next(self, context: Context) -> Step | None:
+        step = self.limited.next(context)
+        if step is None:
+            return Until(self.may_end, self.limited.generator).next(context)
+        answer, limited = step
+        return answer, replace(self, limited=limited)
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return replace(self, limited=self.limited.update(context, event))
+
+
+def main_phase_generator(
+    operations: Generator, schedule: Sequence[FaultWindow], limit_s: float, are_triggers_finished: Callable[[], bool]
+) -> Generator:
     """Return the generator of a run's main phase: the client operations, concurrently with the scheduled faults.
 
     It ends after `limit_s` plus the schedule's overtime, which it records; without any, see `main_phase_seconds`.
+    If the schedule `has_open_end`, clients then continue until the triggered faults are finished.
     """
     combined = AnyOf((operations, nemesis(fault_generator(schedule))))
+
+    def limit_to(seconds: float) -> Generator:
+        limited = TimeLimit(seconds, combined)
+        return _ExtensibleLimit(limited, are_triggers_finished) if has_open_end(schedule) else limited
+
     if overtime_ns := max((window.overtime_ns for window in schedule), default=0):
         total_s = (int(limit_s * 1e9) + overtime_ns + 0.5) / 1e9  # the 0.5 ns offsets truncation in `TimeLimit`
-        return Sequential((TimeLimit(total_s, combined), overtime_generator(overtime_ns)))
-    return TimeLimit(main_phase_seconds(schedule, limit_s), combined)
+        return Sequential((limit_to(total_s), overtime_generator(overtime_ns)))
+    return limit_to(main_phase_seconds(schedule, limit_s))
+
+
+def has_open_end(schedule: Sequence[FaultWindow]) -> bool:
+    """Return whether the schedule's faults may need more time than the run has; see `nemesis.substitution`."""
+    return any(is_exact_pattern(window.context) for window in schedule)
 
 
 def main_phase_seconds(schedule: Sequence[FaultWindow], limit_s: float) -> float:

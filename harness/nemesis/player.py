@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch, format_exact_pattern
+from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch, format_choice_pattern
 from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
@@ -30,8 +30,9 @@ from splitbrain.harness.nemesis.scenario import (
     WaitForUpdate,
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
+from splitbrain.harness.nemesis.substitution import format_contexts
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
-from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, warn_of_missed_context
+from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 
 _POLL_S = 0.1
@@ -53,8 +54,7 @@ class Script(Struct, frozen=True):
     `is_episode`, a wait for an update is prompt, and under a fault it ends once a node has exited by itself. Other
     scenarios must keep their timing in the simulator.
 
-    If a wait has missed its context, `substitutes` has those that came instead and are still to be tried. The script is
-    played once for each, because a change to the program may have moved the bug to any call at the point.
+    `substitutes` has, by the index of a wait, the contexts that it accepts in place of its own.
     """
 
     steps: Sequence[Step]
@@ -62,32 +62,27 @@ class Script(Struct, frozen=True):
     is_watched: bool = False
     is_episode: bool = False
     skipped_contexts: ContextsByPoint = {}
-    substitutes: Mapping[WaitForPoint, Sequence[str]] = {}
+    substitutes: Mapping[int, Sequence[str]] = {}
 
-    @property
-    def _waits(self) -> list[WaitForPoint]:
-        return [step for step in self.steps if isinstance(step, WaitForPoint)]
+    def build_watch(self, index: int, nodes: tuple[Node, ...]) -> PointWatch:
+        """Return the watch of the step at this index, on these nodes."""
+        step = self.steps[index]
+        assert isinstance(step, WaitForPoint)
+        if index in self.substitutes:
+            return PointWatch(nodes, step.pattern, context=format_choice_pattern(self.substitutes[index]))
+        is_last = not any(isinstance(later, WaitForPoint) for later in self.steps[index + 1 :])
+        if is_last and step.context is None:
+            return PointWatch(nodes, step.pattern, self.skipped, skipped_contexts=self.skipped_contexts)
+        return PointWatch(nodes, step.pattern, context=step.context)
 
-    def build_watch(self, step: WaitForPoint, nodes: tuple[Node, ...]) -> PointWatch:
-        """Return the watch of one of the steps, on these nodes."""
-        if step in self.substitutes:
-            # If only another wait has substitutes left, this one takes any context.
-            any_substitute = "|".join(map(format_exact_pattern, self.substitutes[step]))
-            return PointWatch(nodes, step.pattern, context=any_substitute or None)
-        if step != self._waits[-1] or step.context is not None:
-            return PointWatch(nodes, step.pattern, context=step.context)
-        return PointWatch(nodes, step.pattern, self.skipped, skipped_contexts=self.skipped_contexts)
 
-    def drop_substitutes(self, reached: Sequence[Point]) -> Script | None:
-        """Return the script without the substitutes that its waits have reached. None if that was all, or none."""
-        tried = {(step, point.context) for step, point in zip(self._waits, reached, strict=False)}
-        untried = {
-            step: [context for context in contexts if (step, context) not in tried]
-            for step, contexts in self.substitutes.items()
-        }
-        if untried == self.substitutes or not any(untried.values()):
-            return None
-        return replace(self, substitutes=untried)
+class Miss(Struct, frozen=True):
+    """The wait at `index` held no node. `contexts` are those in which nodes passed its point meanwhile."""
+
+    script: Script
+    index: int
+    watch: PointWatch
+    contexts: Sequence[str]
 
 
 class Played(Struct):
@@ -101,14 +96,11 @@ class Played(Struct):
     problem: str | None = None
     point: Point | None = None
     passed: ContextsByPoint = {}
-    has_missed: bool = False
+    miss: Miss | None = None
     completed: int = 0
     """How many steps were carried out."""
-    reached: list[Point] = []
-    """The point at which each wait for one has ended."""
-    fallback: Script | None = None
-    """The script to play next, because it has `substitutes` left. `warnings` names the context that they replace."""
-    warnings: Mapping[str, str] = {}
+    reached: dict[int, Point] = {}
+    """The point at which each wait for one has ended, by the index of its step."""
 
 
 class ScenarioPlayer:
@@ -154,8 +146,6 @@ class ScenarioPlayer:
                 self._played.problem = f"step {index + 1}: {error}"
                 break
             previous_began_ns, self._played.completed = began_ns, index + 1
-        if self._played.fallback is None:
-            self._played.fallback = script.drop_substitutes(self._played.reached)
         await self._points.end()
         while self._active and not self._is_cancelled():
             await self._stop(self._active[0])
@@ -174,7 +164,7 @@ class ScenarioPlayer:
         if not isinstance(step, Start | Stop):
             await self._points.release()
         elif following and isinstance(following[0], WaitForPoint):  # this step is what leads to the point
-            await self._points.watch(self._build_watch(following[0], script))
+            await self._points.watch(self._build_watch(following[0], script, index + 1))
         match step:
             case Wait(seconds):
                 await self._wait_until(lambda: False, seconds)
@@ -223,13 +213,13 @@ class ScenarioPlayer:
                 raise _StepFailedError(f"{', '.join(nodes)} logged {missing} within {step.seconds:g} s")
         return None
 
-    def _build_watch(self, step: WaitForPoint, script: Script) -> PointWatch:
+    def _build_watch(self, step: WaitForPoint, script: Script, index: int) -> PointWatch:
         """Return the step's watch. Before a step has chosen the nodes of `previous`, they may be any."""
         nodes = self._environment.nodes if PREVIOUS in step.roles else self._find_nodes(step.roles)
-        return script.build_watch(step, nodes)
+        return script.build_watch(index, nodes)
 
     async def _wait_for_point(self, step: WaitForPoint, script: Script, index: int) -> Trigger | None:
-        watch = script.build_watch(step, self._find_nodes(step.roles))
+        watch = script.build_watch(index, self._find_nodes(step.roles))
         if not (isinstance(script.steps[index - 1], Start | Stop) if index else script.is_watched):
             await self._points.watch(watch)
         deadlines_ns = [self._deadline_ns(step.seconds)]
@@ -252,7 +242,7 @@ class ScenarioPlayer:
             self._played.steps[index] = replace(
                 step, pattern=trigger.point.pattern, context=trigger.point.context_pattern
             )
-            self._played.reached.append(trigger.point)
+            self._played.reached[index] = trigger.point
         elif not self._is_cancelled():
             raise self._note_miss(step, script, index, watch)
         return trigger
@@ -260,20 +250,15 @@ class ScenarioPlayer:
     def _note_miss(self, step: WaitForPoint, script: Script, index: int, watch: PointWatch) -> _StepFailedError:
         """Record that the step has not reached its point, and return the error that says what came instead."""
         played = self._played
-        played.has_missed = True
+        contexts = watch.list_contexts(played.passed)
+        played.miss = Miss(script, index, watch, contexts)
         del played.steps[index:]
         when = "while starting" if step.while_starting else f"within {step.seconds:g} s"
         missing = f"no {'new ' if watch.skipped else ''}point that matches /{short(step.pattern)}/"
         problem = f"{', '.join(watch.nodes)} reached {missing} {when}"
-        contexts = watch.list_contexts(played.passed)
-        if watch.context is None or not contexts:
-            return _StepFailedError(problem)
-
-        if watch.has_exact_context and step not in script.substitutes:
-            played.fallback = replace(script, substitutes={**script.substitutes, step: contexts})
-            played.warnings = warn_of_missed_context(watch)
-        seen = ", ".join(f"`{context}`" for context in contexts)
-        return _StepFailedError(f"{problem} in context /{short(watch.context)}/; its contexts were {short(seen, 600)}")
+        if watch.context is not None and contexts:
+            problem += f" in context /{short(watch.context)}/; its contexts were {format_contexts(contexts)}"
+        return _StepFailedError(problem)
 
     async def _have_started(self, nodes: Sequence[Node]) -> bool:
         statuses, has_leader = await self._cluster.statuses(nodes), self._cluster.system.has_leader

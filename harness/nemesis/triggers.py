@@ -6,16 +6,20 @@ fault on that thread would miss the events of that election. So each type of tri
 
 from __future__ import annotations
 
-import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from functools import partial
 from random import Random
 
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.base import FaultActions
-from splitbrain.harness.environments.points import PointWatch, group_contexts
+from splitbrain.harness.environments.points import (
+    Point,
+    PointWatch,
+    format_choice_pattern,
+    group_contexts,
+    is_exact_pattern,
+)
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
@@ -25,8 +29,9 @@ from splitbrain.harness.nemesis.faults.events import ANY, COMMON_EVENT, DEFAULT_
 from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
 from splitbrain.harness.nemesis.random_schedule import Deadlines, build_cycle, random_request
 from splitbrain.harness.nemesis.selection import RecurringFault
+from splitbrain.harness.nemesis.substitution import MAX_FRUITLESS_ATTEMPTS, Substitution
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
-from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, TraceWatcher, warn_of_missed_context
+from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher, TraceWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.nodes.runtime import Future
 
@@ -38,6 +43,15 @@ _EARLY_LINE_NS = 1_000_000_000
 
 _CONTEXT_SEARCH_SHARE = 0.25
 """The share of the time limit that a fault with `at=` may spend waiting for contexts that it has not hit yet."""
+
+_MAX_OVERTIME_S = 300.0
+"""How long after the time limit the faults of a schedule may still begin, if they have recorded contexts."""
+
+_MIN_CONTEXT_WAIT_S = 30.0
+"""How long a fault waits for its recorded context even at the end of a run, unless the whole run is shorter."""
+
+_OVERTIME_PAUSE_S = 1.0
+"""Faults that are overdue would follow each other at once. Clients get this long in between."""
 
 _MIN_DURATION_S = {"cut": 0.3, "pause": 0.2}
 _RETRY_S = 0.1
@@ -69,7 +83,13 @@ class TriggerScheduler:
         self._limit_s = limit_s
         self._origin_ns = environment.now_ns()
         self._deadlines = Deadlines.for_run(self._origin_ns, limit_s)
-        self.warnings: dict[str, str] = {}
+        self._overtime_end_ns = self._deadlines.end_ns + int(_MAX_OVERTIME_S * 1e9)
+        self._unfinished: set[str] = set()
+        self.substitutions: list[Substitution] = []
+
+    def is_finished(self) -> bool:
+        """Return whether all triggered faults have had their turn."""
+        return not self._unfinished
 
     async def run_during(
         self, phase: Awaitable[None], faults: Sequence[RecurringFault], schedule: Schedule | None
@@ -80,7 +100,7 @@ class TriggerScheduler:
         windows = [window for window in schedule or () if window.has_trigger]
         requests = [*(fault.given for fault in triggered.values()), *(window.asked for window in windows)]
         logs = LogWatcher(environment, {str(request[ON]) for request in requests if ON in request})
-        remaining = {*triggered, *(window.fault for window in windows)}
+        self._unfinished = {*triggered, *(window.fault for window in windows)}
 
         async def inject(name: str) -> None:
             if name not in triggered:
@@ -91,12 +111,12 @@ class TriggerScheduler:
                 await self._inject_at_points(triggered[name])
             else:
                 await self._inject_randomly(triggered[name], is_alone=len(faults) == 1)
-            remaining.remove(name)
-            if not remaining:
+            self._unfinished.remove(name)
+            if self.is_finished():
                 _complete_future(done)
 
         with closing(self._watcher), closing(logs):
-            for name in sorted(remaining):
+            for name in sorted(self._unfinished):
                 environment.spawn(inject(name))
             await phase
             if self._has_ended_early():
@@ -104,7 +124,7 @@ class TriggerScheduler:
                 self._deadlines = Deadlines.for_run(self._origin_ns, 0)
                 while self._pending_operations:
                     await environment.sleep(_RETRY_S)
-            elif remaining:
+            elif self._unfinished:
                 await done
 
     async def _start(
@@ -146,6 +166,7 @@ class TriggerScheduler:
         name = fault.fault.name
         mean_s = min(build_cycle(fault).on_s, self._limit_s / 10)
         watch = PointWatch(self._environment.nodes, str(fault.given[AT]))
+        last_ns = self._deadlines.last_begin_ns
         hits: list[tuple[str, str]] = []
         search_ns = int(_CONTEXT_SEARCH_SHARE * self._limit_s * 1e9)
         while await self._sleep((0.5 + self._random.random()) * mean_s):
@@ -154,49 +175,33 @@ class TriggerScheduler:
             if hits and search_ns > 0:
                 began_ns = self._environment.now_ns()
                 untried = replace(watch, skipped_contexts=group_contexts(hits))
-                completion = await self._start_at_point(name, request, untried, until_ns=began_ns + search_ns)
+                completion = await self._start_at_point(name, request, untried, min(began_ns + search_ns, last_ns))
                 search_ns -= self._environment.now_ns() - began_ns
             if completion is None:
-                completion = await self._start_at_point(name, request, watch)
+                completion = await self._start_at_point(name, request, watch, last_ns)
             if completion is None:
                 return
-            outcome = completion.value
-            if isinstance(outcome, Begun) and outcome.point and outcome.point.context:
-                hits.append((outcome.point.name, outcome.point.context))
-            if not isinstance(outcome, Skipped):
+            point = _find_point(completion)
+            if point and point.context:
+                hits.append((point.name, point.context))
+            if not isinstance(completion.value, Skipped):
                 await self._stop_after(name, (0.5 + self._random.random()) * mean_s)
-
-    async def _start_at_scheduled_point(self, window: FaultWindow, resolved: Mapping[str, object] | None) -> bool:
-        """Start the fault at its point, and return whether that came in time.
-
-        A recorded context gets three quarters of the time that is left. If it does not come, any other will do.
-        """
-        start = partial(self._start_at_point, window.fault, window.asked, resolved=resolved)
-        watch = PointWatch(self._environment.nodes, str(window.asked[AT]), context=window.context)
-        if not watch.has_exact_context:
-            return await start(watch) is not None
-        last_ns = self._deadlines.last_begin_ns
-        until_ns = last_ns - (last_ns - self._environment.now_ns()) // 4
-        if await start(watch, until_ns=until_ns) is not None:
-            return True
-        if await start(replace(watch, context=None)) is None:
-            return False
-        self.warnings |= warn_of_missed_context(watch)
-        return True
 
     async def _start_at_point(
         self,
         name: str,
         request: Mapping[str, object],
         watch: PointWatch,
+        until_ns: int,
         resolved: Mapping[str, object] | None = None,
-        until_ns: float = math.inf,
     ) -> Completion | None:
         """Start the fault once the watch holds a node. None if it holds none in time."""
 
         def is_over() -> bool:
-            return self._environment.now_ns() >= min(until_ns, self._deadlines.last_begin_ns) or self._has_ended_early()
+            return self._environment.now_ns() >= until_ns or self._has_ended_early()
 
+        if is_over():
+            return None
         self._pending_operations += 1  # so that no node is still watched when the cluster has to recover
         with suppress(EnvironmentFailure):  # the next observation of the node reports it
             try:
@@ -252,28 +257,94 @@ class TriggerScheduler:
         with a point waits for that, however long it takes.
         """
         for window in sorted(windows, key=lambda window: window.begin_ns):
-            begin_ns, trigger, resolved = self._origin_ns + window.begin_ns, None, window.resolved
-            if not await self._sleep_until(begin_ns - (_EARLY_LINE_NS if window.asked.keys() & TRIGGERS else 0)):
+            early_ns = _EARLY_LINE_NS if window.asked.keys() & TRIGGERS else 0
+            is_in_time = await self._sleep_until(self._origin_ns + window.begin_ns - early_ns)
+            if is_exact_pattern(window.context):
+                await self._inject_in_recorded_context(window)
+            elif not is_in_time:
+                continue
+            elif AT not in window.asked:
+                await self._inject_after_scheduled_event(window, logs)
+            elif await self._start_as_scheduled(window, self._build_watch(window), self._deadlines.last_begin_ns):
+                await self._stop_as_scheduled(window, self._environment.now_ns())
+
+    async def _inject_after_scheduled_event(self, window: FaultWindow, logs: LogWatcher) -> None:
+        begin_ns = self._origin_ns + window.begin_ns
+        resolved = window.resolved
+        trigger = None
+        if ON in window.asked:
+            until_ns = min(begin_ns + int(_TRIGGER_TIMEOUT_S * 1e9), self._deadlines.end_ns)
+            trigger = await logs.wait_for_trigger(str(window.asked[ON]), self._environment.now_ns(), until_ns)
+            begin_ns = self._environment.now_ns()
+            if trigger is not None and _is_at_source(window):
+                resolved = None  # this time, another node may have logged the line
+        elif resolved is None:
+            until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)
+            trigger = await self._watcher.wait_for_trigger(str(window.asked["record"]), until_ns)
+            begin_ns = self._environment.now_ns()
+        await self._start(window.fault, window.asked, resolved, trigger)
+        await self._stop_as_scheduled(window, begin_ns)
+
+    async def _inject_in_recorded_context(self, window: FaultWindow) -> None:
+        """Inject the fault in its context, or else in each one that comes instead. Both may exceed the time limit."""
+        watch = self._build_watch(window)
+        earlier = next((substitution for substitution in self.substitutions if substitution.missed == watch), None)
+        if earlier is not None:  # one full wait is enough
+            substitution = Substitution(watch, untried=list(earlier.tried))
+        else:
+            left_s = (self._deadlines.last_begin_ns - self._environment.now_ns()) / 1e9
+            patience_s = max(left_s, min(self._limit_s, _MIN_CONTEXT_WAIT_S))
+            if await self._inject_within(patience_s, window, watch) or self._has_ended_early():
                 return
-            is_at_source = find_target(fault_type(window.fault), window.asked) == SOURCE
-            if AT in window.asked:
-                if not await self._start_at_scheduled_point(window, None if is_at_source else resolved):
-                    return
-                begin_ns = self._environment.now_ns()
-            elif ON in window.asked:
-                until_ns = min(begin_ns + int(_TRIGGER_TIMEOUT_S * 1e9), self._deadlines.end_ns)
-                trigger = await logs.wait_for_trigger(str(window.asked[ON]), self._environment.now_ns(), until_ns)
-                begin_ns = self._environment.now_ns()
-                if trigger is not None and is_at_source:
-                    resolved = None  # this time, another node may have logged the line
-            elif resolved is None:
-                until_ns = min(self._after_ns(_TRIGGER_TIMEOUT_S), self._deadlines.end_ns)
-                trigger = await self._watcher.wait_for_trigger(str(window.asked["record"]), until_ns)
-                begin_ns = self._environment.now_ns()
-            if AT not in window.asked:
-                await self._start(window.fault, window.asked, resolved, trigger)
-            if window.end_ns is not None and await self._sleep_until(begin_ns + window.end_ns - window.begin_ns):
-                await self._stop(window.fault)
+            substitution = Substitution(watch, untried=watch.list_contexts(self._points.passed))
+        substitution.problem = await self._inject_substitutes(window, substitution)
+        self.substitutions.append(substitution)
+
+    async def _inject_substitutes(self, window: FaultWindow, substitution: Substitution) -> str | None:
+        """Inject the fault in each untried context that comes again. Return what prevented that, if anything did."""
+        failures = 0
+        while self._environment.now_ns() < self._overtime_end_ns:
+            if not substitution.untried:
+                return None
+            if window.end_ns is None and (substitution.tried or failures):
+                return "a fault without an end cannot be repeated"
+            if failures == MAX_FRUITLESS_ATTEMPTS:
+                return "the fault could not be injected there"
+
+            watch = replace(substitution.missed, context=format_choice_pattern(substitution.untried))
+            completion = await self._inject_within(self._limit_s, window, watch)
+            if completion is None and self._environment.now_ns() < self._overtime_end_ns:
+                # A context such as that of the first write never comes again. But a node that is idle shows nothing.
+                is_conclusive = substitution.tried and watch.list_contexts(self._points.passed)
+                return None if is_conclusive else "they did not come again"
+            if completion is not None and (point := _find_point(completion)):
+                substitution.note_tried(point.context)
+            else:
+                failures += 1
+        return f"the run exceeded its time limit by {_MAX_OVERTIME_S:g} s"
+
+    async def _inject_within(self, seconds: float, window: FaultWindow, watch: PointWatch) -> Completion | None:
+        """Inject the fault once the watch holds a node, and wait for its end. None if it holds none in time."""
+        until_ns = min(self._after_ns(seconds), self._overtime_end_ns)
+        completion = await self._start_as_scheduled(window, watch, until_ns)
+        if completion is None or window.end_ns is None:
+            return completion
+        await self._environment.sleep(min((window.end_ns - window.begin_ns) / 1e9, self._limit_s))
+        await self._stop(window.fault)
+        if self._environment.now_ns() >= self._deadlines.last_begin_ns:
+            await self._environment.sleep(_OVERTIME_PAUSE_S)
+        return completion
+
+    def _build_watch(self, window: FaultWindow) -> PointWatch:
+        return PointWatch(self._environment.nodes, str(window.asked[AT]), context=window.context)
+
+    async def _start_as_scheduled(self, window: FaultWindow, watch: PointWatch, until_ns: int) -> Completion | None:
+        resolved = None if _is_at_source(window) else window.resolved
+        return await self._start_at_point(window.fault, window.asked, watch, until_ns, resolved)
+
+    async def _stop_as_scheduled(self, window: FaultWindow, began_ns: int) -> None:
+        if window.end_ns is not None and await self._sleep_until(began_ns + window.end_ns - window.begin_ns):
+            await self._stop(window.fault)
 
     async def _stop_after(self, name: str, seconds: float) -> None:
         """Stop the fault after `seconds`, retrying until it is proved or the time limit is reached."""
@@ -298,6 +369,15 @@ class TriggerScheduler:
     def _after_ns(self, seconds: float) -> int:
         """Return the run's time `seconds` from now, in nanoseconds."""
         return self._environment.now_ns() + int(seconds * 1e9)
+
+
+def _is_at_source(window: FaultWindow) -> bool:
+    return find_target(fault_type(window.fault), window.asked) == SOURCE
+
+
+def _find_point(completion: Completion) -> Point | None:
+    """Return the point at which a fault has begun; None if it was skipped, failed or came too late."""
+    return (completion.value.point or None) if isinstance(completion.value, Begun) else None
 
 
 def _complete_future(future: Future[None]) -> None:

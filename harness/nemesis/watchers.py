@@ -8,7 +8,6 @@ from random import Random
 
 from splitbrain.harness.environments.base import FaultActions, Node
 from splitbrain.harness.environments.points import ContextsByPoint, CrashPoints, PointWatch, group_contexts
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.faults.events import ANY, FOLLOW_UPS, RARE_EVENTS
 from splitbrain.harness.nemesis.targets import Trigger
 from splitbrain.harness.nodes.runtime import Future
@@ -206,12 +205,3 @@ class PointWatcher:
         node, self._held = self._held, None
         if node is not None:
             await self._points.release(node)
-
-
-def warn_of_missed_context(watch: PointWatch) -> dict[str, str]:
-    """Return the warning, by topic, that the watch was repeated in other contexts.
-
-    That is better than to give up, because the fix of a bug often keeps the point and changes the call before it.
-    """
-    missed = f"no node reached /{short(watch.pattern, 200)}/ in context /{short(watch.context or '', 200)}/"
-    return {"context": f"{missed}, so other contexts were tried; if the program has changed, update the context"}

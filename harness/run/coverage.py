@@ -11,6 +11,7 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.explore.profiles import ELECTIONS, MIX
 from splitbrain.harness.nemesis.faults.data import REPLACED
 from splitbrain.harness.nemesis.faults.process import KILLED_AFTER_S
+from splitbrain.harness.nemesis.substitution import describe_substitutions
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.test import Test
 
@@ -43,12 +44,14 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         warnings["members"] = "no change of membership was confirmed; let the leader's `status` report `members`"
     if reason := results.skipped.get(f"{PROFILE} {test.profile}"):
         warnings[f"{PROFILE} {test.profile}"] = f"the profile {test.profile} was not tested: {reason}"
+    if observations.substitutions:
+        warnings["context"] = describe_substitutions(observations.substitutions)
     is_cut_short = observations.failure is not None or observations.ended_early_ns is not None
     return replace(
         results,
         failovers=failovers if system.has_leader else UNSET,
         expects_failover=expects_failover,
-        warnings={} if is_cut_short else {**warnings, **observations.warnings},
+        warnings={} if is_cut_short else warnings,
     )
 
 

@@ -26,9 +26,10 @@ from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, KIL
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
-from splitbrain.harness.nemesis.scenario import WaitForUpdate, awaits_first_update, parse_scenario
+from splitbrain.harness.nemesis.scenario import WaitForPoint, WaitForUpdate, awaits_first_update, parse_scenario
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
+from splitbrain.harness.run.substitutes import SubstituteRounds
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.stored_runs.files import load_assignment
 from splitbrain.harness.systems.base import System
@@ -58,13 +59,13 @@ class ExploredRounds:
         self._campaign, self._is_stressed = _find_campaign(directory), test.tuning != asked.tuning
         self.fault_specs = test.nemesis
         self.random = Random(f"{test.seed}/scenario")
+        self.substitutes = SubstituteRounds()
         self._situation = find_situation(test)
         """Once the nodes are set up, it lacks the faults that are not possible on them."""
         self._aim: Aim | None = None
         self._retry: Failure | None = None
         """The failure at which the current episode aims."""
-        self._fallback: Script | None = None
-        """The rest of a retry that has missed its context."""
+        self._hits_before_retry = 0
         self._retried: list[str] = []
         self._warnings: dict[str, str] = {}
         self._has_time = True
@@ -89,8 +90,8 @@ class ExploredRounds:
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         test, is_first, self._began_ns = self._test, not self._began_ns, cluster.environment.now_ns() or 1
-        if self._fallback is not None:
-            return self._fallback
+        if self.substitutes.is_pending:
+            return self.substitutes.choose_script()
         if is_first and test.revision and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
         self._aim = aim = self._choose_aim() if self._has_points else None
@@ -155,6 +156,7 @@ class ExploredRounds:
         due = [failure for failure in sweep.failures if self._is_due(failure) and failure.profile == self._profile]
         possible = (failure for failure in due if self._has_time and self._is_stressed >= failure.is_stressed)
         self._retry = next((failure for failure in possible if (failure.point == FIRST_UPDATES) == is_control), None)
+        self._hits_before_retry = self._hits
         return self._retry.aim if self._retry else None
 
     def _avoid_failures(self, sweep: Sweep) -> Sweep:
@@ -173,25 +175,29 @@ class ExploredRounds:
         return replace(next(fault for fault in faults if fault.fault.name == spec.name), given=spec.given)
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
-        self._warnings |= played.warnings
-        self._fallback = None if has_failed else played.fallback
-        if self._aim is None or self._fallback is not None:
-            return
         aim = self._aim
-        self._aim = None
-        if played.point is not None and not played.has_missed:
+        if aim is None:
+            return
+        # The steps after the crash may fail, for example because the node has exited.
+        has_crashed = _has_crashed_at_last_point(played)
+        self.substitutes.note_round(played, is_complete=has_crashed)
+        if not self.substitutes.is_pending:
+            self._aim = None
+
+        if played.point is not None and played.miss is None:
             self._hits += 1
             self._misses = []
             self._longest_wait_s = max(self._longest_wait_s or 0, (played.point.time_ns - self._began_ns) / 1e9)
             self._note_hit(self._describe_crash(aim, played.point.name, played), played, has_failed)
         elif awaits_first_update(played.steps):
-            if not played.problem:
+            has_crashed = not played.problem
+            if has_crashed:
                 self._note_hit(self._describe_crash(aim, FIRST_UPDATES, played), played, has_failed)
-        elif not has_failed:
-            if self._retry is None:
-                self._misses.append(played.problem)
-            if played.has_missed:
-                self._note_miss(aim, played)
+        elif not has_failed and self._retry is None:
+            self._note_miss(aim, played)
+
+        if self._retry is not None and not has_failed and (has_crashed or played.miss):
+            self._note_retry(self._retry, is_reached=has_crashed or self._hits > self._hits_before_retry)
 
     def _describe_crash(self, aim: Aim, point: str, played: Played) -> Failure:
         """Return all that is needed to repeat the episode's crash, in case it has failed."""
@@ -205,7 +211,7 @@ class ExploredRounds:
             self._is_stressed,
             first=aim.first,
             context=played.point.context if played.point else None,
-            first_context=played.reached[0].context if aim.first else None,
+            first_context=played.reached[min(played.reached)].context if aim.first else None,
         )
 
     def _note_hit(self, crash: Failure, played: Played, has_failed: bool) -> None:
@@ -214,30 +220,38 @@ class ExploredRounds:
             sweep.contexts.note_passed(self._activity, played.passed)
             if crash.context is not None:
                 sweep.contexts.note_hit(self._profile, crash.point, crash.context, crash.crash)
-            if self._retry is not None and not has_failed:
-                sweep.note_outcome(self._retry, has_failed=False)  # also if a fix has removed its context
-            else:
+            if has_failed or self._retry is None:
                 sweep.note_outcome(crash, has_failed)
-        if self._retry is not None or has_failed:
+        if has_failed:
             self._retried.append(str(crash))
         self._warnings.pop(f"avoided {crash}", None)
 
     def _note_miss(self, aim: Aim, played: Played) -> None:
-        retry = self._retry
-        with self._memory.open() as sweep:
-            if retry is not None:
-                sweep.note_outcome(retry, has_failed=False)  # a fix may have removed the point
-                self._retried.append(str(retry))
-                self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
-            elif aim.first is None or played.point is not None:
+        self._misses.append(played.problem)
+        if played.miss is not None and (aim.first is None or played.point is not None):
+            with self._memory.open() as sweep:
                 sweep.note_miss(self._activity, played.passed, aim)
                 sweep.contexts.note_miss(self._activity, played.passed)
+
+    def _note_retry(self, retry: Failure, is_reached: bool) -> None:
+        """Count a pass once the last episode of the retry is over, also if a fix has removed the point."""
+        if self.substitutes.is_pending and not self._can_play_again:
+            self.substitutes.give_up("the workload allows only one round, so the next retry takes any context")
+            with self._memory.open() as sweep:
+                sweep.forget_contexts(retry)  # or every later run would spend its only episode on the same miss
+        if self.substitutes.is_pending or self.substitutes.has_given_up:
+            return
+        with self._memory.open() as sweep:
+            sweep.note_outcome(retry, has_failed=False)
+        self._retried.append(str(retry))
+        if not is_reached:
+            self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Without points, an incomplete round is no reason to exceed the time limit: its faults were real."""
         self._has_time = measure_rounds(rounds) < self._test.time_limit_s
         is_untested = self._has_points and not self._hits and len(self._misses) < MAX_INCOMPLETE_ROUNDS
-        return self._has_time or is_untested or self._fallback is not None
+        return self._has_time or is_untested or self.substitutes.is_pending
 
     def amend(self, results: Results) -> Results:
         """Remember the run's points. Add the failed ones that it retried, and those that its campaign has yet to."""
@@ -263,6 +277,10 @@ class ExploredRounds:
         if self._profile == profiles.ERRORS:
             return [*ERRORS]
         return [crash for crash in CRASHES if crash == KILL or crash in self._power_failures]
+
+    @property
+    def _can_play_again(self) -> bool:
+        return self._test.crashes_first_start or WORKLOADS.find(self._test.workload).is_repeatable
 
     @property
     def _has_updates(self) -> bool:
@@ -296,6 +314,14 @@ class ExploredRounds:
     def _activity(self) -> str:
         activity = profiles.SERVICE if self._profile == profiles.ERRORS else self._profile
         return f"{activity} with stress" if self._is_stressed else activity
+
+
+def _has_crashed_at_last_point(played: Played) -> bool:
+    """Return whether the episode has reached all its points, and injected a fault at the last."""
+    waits = [index for index, step in enumerate(played.steps) if isinstance(step, WaitForPoint)]
+    if played.miss is not None or played.point is None:
+        return False
+    return played.point == played.reached.get(waits[-1])
 
 
 def _find_campaign(directory: RunDirectory) -> str | None:

@@ -46,13 +46,16 @@ def run_first_starts(
             control, deadline_ns = session.observations, now_ns() + int(test.time_limit_s * 1e9)
         control.hits = session.observations.hits
         misses = 0 if results.faults or not number else misses + 1
-        if results.faults and not number:
-            is_over = results.verdict is not Verdict.VALID
+        has_passed = results.verdict is Verdict.VALID if results.faults else _is_valid_without_faults(results)
+        if not has_passed:
+            is_over = True
+        elif source.substitutes.is_pending or not number:
+            is_over = False
         elif results.faults:
-            is_over = results.verdict is not Verdict.VALID or now_ns() >= deadline_ns or not _has_hit(results)
+            is_over = now_ns() >= deadline_ns or not _has_hit(results)
         else:
             retries = sum(request.count for request in results.requests if request.kind == POINT)
-            is_over = misses == MAX_INCOMPLETE_ROUNDS + retries or not _is_valid_without_faults(results)
+            is_over = misses >= MAX_INCOMPLETE_ROUNDS + retries
         if is_over:
             break
         _remove_files(directory.path, kept)

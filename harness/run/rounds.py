@@ -24,6 +24,7 @@ from splitbrain.harness.nemesis.scenario import assign_roles
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.substitutes import SubstituteRounds
 
 _POLL_S = 0.05
 
@@ -44,6 +45,8 @@ class RoundSource(Protocol):
     records_steps: bool
     """Whether a replay needs the steps of each round, because those of the test would not repeat it."""
     random: Random
+    substitutes: SubstituteRounds
+    """The rounds that must be played next, even after the time limit."""
 
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
         """Return why the rounds cannot be played with these faults, if that is known by now."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from msgspec.structs import replace
-
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
@@ -15,6 +13,7 @@ from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, list_specs, split_rounds
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.run.rounds import needs_another_round
+from splitbrain.harness.run.substitutes import SubstituteRounds
 from splitbrain.harness.test import Test
 
 
@@ -24,8 +23,7 @@ class ScenarioRounds:
     def __init__(self, test: Test) -> None:
         self._rounds, self._time_limit_s = split_rounds(test.steps), test.time_limit_s
         self._count = 0
-        self._fallback: Script | None = None
-        self._warnings: dict[str, str] = {}
+        self.substitutes = SubstituteRounds()
         self.fault_specs = tuple(list_specs(test.steps))
         self.records_steps = len(self._rounds) > 1 or any(isinstance(step, WaitForPoint) for step in self._rounds[0])
         self.random = Random(f"{test.seed}/scenario")
@@ -34,7 +32,9 @@ class ScenarioRounds:
         return None
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
-        return self._fallback or Script(self._rounds[self._count % len(self._rounds)])
+        if self.substitutes.is_pending:
+            return self.substitutes.choose_script()
+        return Script(self._rounds[self._count % len(self._rounds)])
 
     async def choose_control_script(self, cluster: Cluster) -> None:
         return None
@@ -43,14 +43,13 @@ class ScenarioRounds:
         return faults[self.fault_specs.index(spec)]
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
-        self._warnings |= played.warnings
-        self._fallback = played.fallback
-        if self._fallback is None:
+        self.substitutes.note_round(played, is_complete=played.problem is None)
+        if not self.substitutes.is_pending:
             self._count += 1
 
     def amend(self, results: Results) -> Results:
-        return replace(results, warnings={**results.warnings, **self._warnings})
+        return results
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
-        is_unfinished = self._fallback is not None or self._count < len(self._rounds)
+        is_unfinished = self.substitutes.is_pending or self._count < len(self._rounds)
         return is_unfinished or needs_another_round(rounds, self._time_limit_s)

@@ -135,6 +135,7 @@ class Session:
             offered=type(environment).capabilities,
             downtime=self.cluster.ledger.downtime,
             excuses=self.cluster.ledger.excuses,
+            substitutions=() if source is None else source.substitutes.substitutions,
             custom_checks={check.name: build_unknown_row(check.name, not_run) for check in list_checks(system)},
         )
         self.leftovers: str | None = None
@@ -270,9 +271,9 @@ class Session:
         timed = [fault for fault in transient if not fault.has_trigger]
         random = Random(f"{test.seed}/events")
         triggers = TriggerScheduler(self.environment, injector, random, test.time_limit_s, self._has_ended_early)
-        await triggers.run_during(self._drive_workload(driver, timed, began_ns), transient, test.schedule)
-        self.observations.warnings = triggers.warnings
-        if self._has_ended_early() or test.max_operations:
+        await triggers.run_during(self._drive_workload(driver, timed, triggers, began_ns), transient, test.schedule)
+        self.observations.substitutions = [*self.observations.substitutions, *triggers.substitutions]
+        if self._has_ended_early() or test.max_operations or explicit_schedule.has_open_end(test.schedule or ()):
             self.observations.main_phase_ends_ns = [self.environment.now_ns()]
 
     async def _run_lasting_faults(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
@@ -439,7 +440,7 @@ class Session:
         assert step is not None
         roles = assign_roles(self.test.nodes, has_leader=False)
         watched = tuple(node for node in self.test.nodes if any(node in roles[role] for role in step.roles))
-        self.environment.first_start_watch = script.build_watch(step, watched)
+        self.environment.first_start_watch = script.build_watch(0, watched)
 
     async def _crash_first_start(self, script: Script) -> bool:
         """Play the steps, and return whether they reached their point. The cluster must form after that."""
@@ -635,7 +636,9 @@ class Session:
             if not any(fault.name == name for fault in recorded_faults(events)):
                 self.observations.skipped = {**self.observations.skipped, name: "no trace event triggered it in time"}
 
-    async def _drive_workload(self, driver: Driver, faults: Sequence[RecurringFault], began_ns: int) -> None:
+    async def _drive_workload(
+        self, driver: Driver, faults: Sequence[RecurringFault], triggers: TriggerScheduler, began_ns: int
+    ) -> None:
         """Run faults and operations until the time limit, and until all scripted operations have completed.
 
         Client operations are appended to `_issued`, if that is a list.
@@ -650,10 +653,10 @@ class Session:
         if test.operations is None:
             endless = self._workload.generator(self._pace)
             generator = self._add_faults(
-                Limit(test.max_operations, endless) if test.max_operations else endless, faults
+                Limit(test.max_operations, endless) if test.max_operations else endless, faults, triggers
             )
         else:
-            only_faults = self._add_faults(After(test.time_limit_s, EXHAUSTED), faults)
+            only_faults = self._add_faults(After(test.time_limit_s, EXHAUSTED), faults, triggers)
             generator = AnyOf((scheduled_generator(test.operations, began_ns), only_faults))
         await driver.drive(Until(self._should_end_early, generator) if test.fail_fast else generator, record_issued)
 
@@ -731,7 +734,9 @@ class Session:
         prepared: dict[Thread, Preparable] = dict(enumerate(workers)) if self.test.writers else {}
         return Driver(self.environment, Interpreter(self.test.concurrency, streams), handlers, self.recorder, prepared)
 
-    def _add_faults(self, operations: Generator, faults: Sequence[RecurringFault]) -> Generator:
+    def _add_faults(
+        self, operations: Generator, faults: Sequence[RecurringFault], triggers: TriggerScheduler
+    ) -> Generator:
         """Combine the operations with the faults of the test's schedule, or with random faults if it has none.
 
         The generator also ends the main phase: at the time limit, or later if the schedule has overtime or late faults,
@@ -739,7 +744,7 @@ class Session:
         """
         limit_s, recorded = self.test.time_limit_s, self.test.schedule
         if recorded is not None:
-            return explicit_schedule.main_phase_generator(operations, recorded, limit_s)
+            return explicit_schedule.main_phase_generator(operations, recorded, limit_s, triggers.is_finished)
         if not faults:
             return TimeLimit(limit_s, operations)
         is_adaptive = self._policy.adapts_faults

@@ -1,7 +1,6 @@
 """The order in which the sweep tries the calls at its points, on a model of a program that makes them in a cycle."""
 
 import dataclasses
-import re
 from random import Random
 
 import msgspec
@@ -11,14 +10,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain import simulate
-from splitbrain.harness.environments.points import Point, group_contexts
+from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.contexts import MAX_CONTEXTS
 from splitbrain.harness.explore.episodes import Episodes
 from splitbrain.harness.explore.profiles import RECOVERY, Situation
 from splitbrain.harness.explore.sweep import CRASHES, Failure, Sweep
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_schedule_problems
-from splitbrain.harness.nemesis.player import Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, parse_scenario
 
 WRITE = "after write log"
@@ -129,24 +127,6 @@ def test_a_context_that_is_no_pattern_is_refused(context):
     assert not find_schedule_problems([window])
     assert find_schedule_problems([replace(window, context=context)])
     assert find_schedule_problems([replace(window, asked={"target": "one"})])
-
-
-@given(st.lists(st.lists(st.text("ab.|(", min_size=1), min_size=1, unique=True), min_size=1, max_size=2))
-def test_each_wait_that_has_missed_its_context_tries_every_substitute(cycles):
-    substitutes = {WaitForPoint(1, ("any",), f"point {n}", context="^gone$"): cycle for n, cycle in enumerate(cycles)}
-    script = Script(list(substitutes), substitutes=substitutes)
-    assert script.drop_substitutes([]) is None, "a round that reaches nothing must not be repeated for ever"
-    tried = set()
-    for _ in range(max(map(len, cycles))):
-        reached = []
-        for step, cycle in substitutes.items():
-            pattern = script.build_watch(step, ("n1",)).context or ""
-            first = next(context for context in cycle if re.search(pattern, context))
-            reached.append(Point("n1", step.pattern, "file", 0, first))
-            tried.add((step, first))
-        script = script.drop_substitutes(reached)
-    assert script is None
-    assert tried == {(step, context) for step, cycle in substitutes.items() for context in cycle}
 
 
 @pytest.mark.integration

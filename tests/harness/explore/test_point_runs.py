@@ -9,7 +9,10 @@ import tomllib
 import msgspec
 import pytest
 
+from splitbrain import FaultWindow
 from splitbrain.harness.explore.sweep import Failure, Sweep
+from splitbrain.harness.testing.keywords import define_case
+from splitbrain.harness.testing.run import run_case
 from support import ROOT, crashing_store
 from support.layers import require_layers
 from support.local_commands import run_command
@@ -32,12 +35,12 @@ def splitbrain(tmp_path):
 
 @pytest.fixture
 def run(splitbrain, tmp_path):
-    def run_once(bug, faults, seconds=1, seed=1):
+    def run_once(bug, faults, seconds=1, seed=1, more=()):
         if isinstance(faults, list):
             (tmp_path / "steps.toml").write_text(f"steps = {json.dumps(faults)}")
         how = ("--scenario", "steps.toml") if isinstance(faults, list) else ("--nemesis", faults)
         options = f"--env local --nodes 1 --tuning bug={bug} --time-limit {seconds} --seed {seed} --recovery-timeout 10"
-        return splitbrain("run", *how, *options.split())
+        return splitbrain("run", *how, *options.split(), *more)
 
     return run_once
 
@@ -145,18 +148,78 @@ def test_a_bug_that_has_moved_to_another_context_is_still_found_after_the_time_l
 
 
 @pytest.mark.slow
-def test_a_retry_follows_its_bug_to_another_context(run, tmp_path):
-    arguments = ("copies,entries=10", "explore:points-service,-disk")
-    run(*arguments, seconds=0.1)
-    (path,) = tmp_path.glob("store/.points/*.json")
-    failure = Failure("points-service", "after unlink copy.# (write)", "kill", seed=1, draw=1, context="removed")
-    path.write_bytes(msgspec.json.encode(Sweep(failures=[failure])))
+def test_each_context_of_a_first_start_is_tried_after_the_time_limit(run):
+    results = run("none", [reach("/after rename (identity|log)/ in context /^removed$/ while starting"), KILL])
+    assert (results["verdict"], len(list_hits(results))) == ("valid", 2), results["reason"]
 
-    results = run(*arguments)
 
+@pytest.mark.slow
+def test_another_round_does_not_make_up_for_contexts_whose_rounds_fail(run):
+    wait = "wait up to 2s for any to reach /after sync log/ in context /^removed$/"
+    impossible = "wait up to 100ms for an update"  # the only node is down
+    results = run("none,entries=100000", ["start kill on all", "next round", wait, KILL, impossible])
+    assert results["verdict"] == "unknown"
+    assert "after write log" in results["reason"]
+
+
+@pytest.fixture
+def retry(run, tmp_path):
+    """Return a function that retries a failure whose context is gone, and returns the results and the sweep."""
+
+    def retry(bug, point, *options):
+        arguments = (f"{bug},entries=10", "explore:points-service,-disk")
+        run(*arguments, seconds=0.1, more=options)
+        (path,) = tmp_path.glob("store/.points/*.json")
+        failure = Failure("points-service", point, "kill", seed=1, draw=1, context="removed")
+        path.write_bytes(msgspec.json.encode(Sweep(failures=[failure])))
+        return run(*arguments, more=options), msgspec.json.decode(path.read_bytes(), type=Sweep)
+
+    return retry
+
+
+@pytest.mark.slow
+def test_a_retry_follows_its_bug_to_another_context(retry):
+    results, sweep = retry("copies", "after unlink copy.# (write)")
     point = results["faults"][-1]["point"]
     assert (results["verdict"], point["path"]) == ("invalid", "copy.2")
-    assert [stored["context"] for stored in json.loads(path.read_text())["failures"]] == [point["context"]]
+    assert [failure.context for failure in sweep.failures] == [point["context"]]
+
+
+@pytest.mark.slow
+def test_a_retry_in_other_contexts_counts_each_crash_and_one_pass(retry):
+    results, sweep = retry("none", UNLINKED)
+    contexts = {fault["point"]["context"] for fault in results["faults"]}
+    assert results["verdict"] == "valid", results["reason"]
+    assert len(contexts) > 1
+    assert set(sweep.contexts.hits["points-service"][UNLINKED]) == contexts
+    assert [failure.passes for failure in sweep.failures] == [1]
+    assert not any(topic.startswith("missed") for topic in results["warnings"])
+
+
+SINGLE_ROUND = """
+from splitbrain.harness.workloads import WORKLOADS
+
+class Once(WORKLOADS.find("register")):
+    name = "once"
+    is_repeatable = False
+"""
+
+
+@pytest.mark.slow
+def test_a_workload_with_a_single_round_does_not_miss_the_same_context_in_every_run(retry, tmp_path):
+    (tmp_path / "once.py").write_text(SINGLE_ROUND)
+    results, sweep = retry("none", UNLINKED, "--workload", "once.py")
+    assert results["verdict"] == "unknown"
+    assert [(failure.context, failure.passes) for failure in sweep.failures] == [(None, 0)]
+
+
+@pytest.mark.slow
+def test_a_schedule_follows_its_bug_to_another_context(tmp_path):
+    require_layers("disk")
+    window = FaultWindow("kill", 0, 100_000_000, {"target": "source", "at": "unlink copy"}, context="^removed$")
+    options = {"env": "local", "nodes": 1, "tuning": "bug=copies,entries=10", "time_limit": 4, "recovery_timeout": 10}
+    results = run_case(define_case(system=ADAPTER, seed=1, schedule=[window], **options), tmp_path).results
+    assert (results.verdict, results.faults[-1].point.path) == ("invalid", "copy.2")
 
 
 @pytest.mark.slow
