@@ -39,7 +39,7 @@ class Substitution(Struct):
             self.tried.append(context)
 
     def __str__(self) -> str:
-        parts = [f"no node reached /{short(self.missed.pattern)}/ in context /{short(self.missed.context or '')}/"]
+        parts = [f"no fault hit /{short(self.missed.pattern)}/ in context /{short(self.missed.context or '')}/"]
         if self.tried:
             parts.append(f"tried instead: {format_contexts(self.tried)}")
         if self.untried:

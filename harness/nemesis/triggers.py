@@ -53,6 +53,8 @@ _MIN_CONTEXT_WAIT_S = 30.0
 _OVERTIME_PAUSE_S = 1.0
 """Faults that are overdue would follow each other at once. Clients get this long in between."""
 
+_NOT_INJECTED = "a node was held, but the fault was skipped or came too late"
+
 _MIN_DURATION_S = {"cut": 0.3, "pause": 0.2}
 _RETRY_S = 0.1
 _PREFERRED_KIND_PROBABILITY = 0.5
@@ -254,7 +256,7 @@ class TriggerScheduler:
         """Inject faults at their scheduled times, for their scheduled durations.
 
         A fault with a log pattern waits for a line around that time, and an unresolved one for its trace event. One
-        with a point waits for that, however long it takes.
+        with a point waits for that until the time limit, or longer if it has a recorded context.
         """
         for window in sorted(windows, key=lambda window: window.begin_ns):
             early_ns = _EARLY_LINE_NS if window.asked.keys() & TRIGGERS else 0
@@ -294,7 +296,12 @@ class TriggerScheduler:
         else:
             left_s = (self._deadlines.last_begin_ns - self._environment.now_ns()) / 1e9
             patience_s = max(left_s, min(self._limit_s, _MIN_CONTEXT_WAIT_S))
-            if await self._inject_within(patience_s, window, watch) or self._has_ended_early():
+            completion = await self._inject_with_retries(patience_s, window, watch)
+            if self._has_ended_early():
+                return
+            if completion is not None:
+                if _find_point(completion) is None:
+                    self.substitutions.append(Substitution(watch, untried=[], problem=_NOT_INJECTED))
                 return
             substitution = Substitution(watch, untried=watch.list_contexts(self._points.passed))
         substitution.problem = await self._inject_substitutes(window, substitution)
@@ -302,26 +309,37 @@ class TriggerScheduler:
 
     async def _inject_substitutes(self, window: FaultWindow, substitution: Substitution) -> str | None:
         """Inject the fault in each untried context that comes again. Return what prevented that, if anything did."""
-        failures = 0
         while self._environment.now_ns() < self._overtime_end_ns:
             if not substitution.untried:
                 return None
-            if window.end_ns is None and (substitution.tried or failures):
+            if window.end_ns is None and substitution.tried:
                 return "a fault without an end cannot be repeated"
-            if failures == MAX_FRUITLESS_ATTEMPTS:
-                return "the fault could not be injected there"
 
             watch = replace(substitution.missed, context=format_choice_pattern(substitution.untried))
-            completion = await self._inject_within(self._limit_s, window, watch)
-            if completion is None and self._environment.now_ns() < self._overtime_end_ns:
+            completion = await self._inject_with_retries(self._limit_s, window, watch)
+            if completion is not None:
+                point = _find_point(completion)
+                if point is None:
+                    return _NOT_INJECTED
+                substitution.note_tried(point.context)
+            elif self._environment.now_ns() < self._overtime_end_ns:
                 # A context such as that of the first write never comes again. But a node that is idle shows nothing.
                 is_conclusive = substitution.tried and watch.list_contexts(self._points.passed)
                 return None if is_conclusive else "they did not come again"
-            if completion is not None and (point := _find_point(completion)):
-                substitution.note_tried(point.context)
-            else:
-                failures += 1
         return f"the run exceeded its time limit by {_MAX_OVERTIME_S:g} s"
+
+    async def _inject_with_retries(self, seconds: float, window: FaultWindow, watch: PointWatch) -> Completion | None:
+        """Repeat a fault that misses the held node. Return its last outcome; None if no node was ever held."""
+        attempts = 1 if window.end_ns is None else MAX_FRUITLESS_ATTEMPTS  # one without an end may still be active
+        failed = None
+        for _ in range(attempts):
+            completion = await self._inject_within(seconds, window, watch)
+            if completion is None:
+                break
+            if _find_point(completion):
+                return completion
+            failed = completion
+        return failed
 
     async def _inject_within(self, seconds: float, window: FaultWindow, watch: PointWatch) -> Completion | None:
         """Inject the fault once the watch holds a node, and wait for its end. None if it holds none in time."""

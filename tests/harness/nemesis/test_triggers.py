@@ -124,3 +124,7 @@ def test_a_fault_without_an_end_is_not_started_twice():
 
 def test_a_context_whose_fault_is_skipped_is_not_tried():
     assert play(kill("x"), refused="b") == (["a"], [(["b"], True)])
+
+
+def test_a_fault_that_is_skipped_in_its_recorded_context_is_a_problem():
+    assert play(kill("a"), kill("b", 5), refused="b") == (["a"], [([], True)])
