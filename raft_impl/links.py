@@ -43,6 +43,16 @@ def _tune(transport: asyncio.Transport) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
+def _share_source_port(transport: asyncio.Transport) -> None:
+    """Let a server listen on the port that the kernel chose for a dialled connection.
+
+    It may be the port of a node on this machine that is down or still starting. That node could otherwise not start
+    until a minute after the connection has ended.
+    """
+    connection: socket.socket = transport.get_extra_info("socket")
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+
 class Incoming(asyncio.Protocol):
     """A connection that somebody dialled to this node: a client, a peer once it has said hello, or Prometheus."""
 
@@ -119,6 +129,7 @@ class _Dialled(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         _tune(self.transport)
+        _share_source_port(self.transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.transport = None
