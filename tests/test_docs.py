@@ -8,7 +8,6 @@ import os
 import re
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -34,6 +33,7 @@ from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.storage import records
 from support import ROOT
+from support.ports import reserve_port
 from support.preloaded import run_forked
 from support.sweeps import sweep
 
@@ -160,7 +160,7 @@ def test_a_guide_can_be_followed(document, tmp_path):
     for block in [*blocks, *inline]:
         lines = [line if line.endswith("&") else f"{line} || [ $? -le 2 ]" for line in block.strip().splitlines()]
         script = "\n".join(["set -e", *lines])
-        code = in_a_session_of_its_own(script.replace("8786", str(free_port())), tmp_path, {"PATH": path})
+        code = in_a_session_of_its_own(script.replace("8786", str(reserve_port())), tmp_path, {"PATH": path})
         assert code == 0, f"{block}\n{(tmp_path / 'output.txt').read_text()}"
 
 
@@ -178,11 +178,6 @@ def in_a_session_of_its_own(script: str, directory: Path, variables: dict[str, s
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(bash.pid, signal.SIGKILL)
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
 
 
 README = ROOT / "README.md"

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import sysconfig
@@ -16,6 +15,7 @@ from splitbrain.harness.variables import Variables
 from support import crashing_store
 from support.layers import require_layers
 from support.local_commands import run_command
+from support.ports import reserve_port
 
 SECRET = "correct-horse-battery"
 ADAPTER = """
@@ -38,8 +38,7 @@ class Talkative(CrashingStore):
 def fail(directory, bug, steps):
     """Run the store until it fails at a crash point."""
     require_layers("disk")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        subclass = ADAPTER.replace("PORT", str(free.getsockname()[1])).replace("SECRET", SECRET)
+    subclass = ADAPTER.replace("PORT", str(reserve_port())).replace("SECRET", SECRET)
     (directory / "adapter.py").write_text(Path(crashing_store.__file__).read_text() + subclass)
     (directory / "steps.toml").write_text(f"steps = {json.dumps(steps)}")
     options = f"--env local --nodes 1 --tuning bug={bug} --time-limit 60 --seed 1 --recovery-timeout 3 --directory run"

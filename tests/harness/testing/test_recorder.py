@@ -17,6 +17,7 @@ import pytest
 from splitbrain import Definite, HistoryError, Mismatch, Recorder, Versioned, assert_linearizable, check, models
 from splitbrain.checkers import formats
 from support import ROOT
+from support.ports import reserve_port
 
 pytest_plugins = ["pytester"]
 
@@ -270,8 +271,7 @@ def test_the_fixture_keeps_what_a_failed_test_saw(pytester, session):
 def test_the_example_with_redis_works(tmp_path):
     pytest.importorskip("redis")
     (example,) = [text for text in re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL) if "import redis" in text]
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = reserve_port()
     command = ["redis-server", "--port", str(port), "--save", "", "--dir", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
         try:

@@ -19,6 +19,7 @@ from splitbrain.harness.environments.ssh.connection import RETRY_DELAYS_S, SshCo
 from splitbrain.harness.environments.ssh.hosts import SshHost
 from splitbrain.harness.environments.ssh.login import SshAccess
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from support.ports import reserve_port
 from support.sshd import DEADLINE_S, Machine, connected, generate_key
 from support.waiting import async_eventually
 
@@ -149,8 +150,7 @@ def paused(port: int) -> tuple[list[float], str]:
 
 
 def test_a_refused_connection_is_retried_five_times_with_growing_pauses() -> None:
-    with closing(socket.create_server(("127.0.0.1", 0))) as unused:
-        port = unused.getsockname()[1]
+    port = reserve_port()
     pauses, said = paused(port)
     assert pauses == list(RETRY_DELAYS_S) == sorted(pauses)
     assert len(pauses) == 5
