@@ -16,7 +16,7 @@ from concurrent.futures import ProcessPoolExecutor
 
 from mutants import run_sound
 
-from splitbrain.harness.options import RANDOM_TUNING, parse_number_or_word
+from splitbrain.harness.definition.options import RANDOM_TUNING, parse_number_or_word
 
 
 def main() -> int:

@@ -27,9 +27,11 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
+from splitbrain.harness.cleanup.undo_log import FileUndoLog, NullUndoLog, RunEntry
 from splitbrain.harness.clients.base import Definite, Indefinite
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition.builder import node_names
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.local import namespaces
@@ -41,8 +43,6 @@ from splitbrain.harness.nemesis.random_schedule import random_request
 from splitbrain.harness.nemesis.selection import RecurringFault, select_possible_faults
 from splitbrain.harness.run.environment import create_environment
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.test import Test
-from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
 
 OPEN_S = 3.0
 """How long a fault stays in force after the first look for evidence."""

@@ -33,7 +33,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from splitbrain.harness.campaign.coverage import list_profiles
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples"

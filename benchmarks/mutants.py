@@ -29,7 +29,7 @@ from situations import MATTERS_TO, reached
 
 import splitbrain
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import options
+from splitbrain.harness.definition import options
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case

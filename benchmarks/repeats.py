@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 
 from splitbrain import simulate
-from splitbrain.harness.options import parse_number_or_word
+from splitbrain.harness.definition.options import parse_number_or_word
 
 
 def run(options: dict[str, Any], schedule: bytes | None = None) -> tuple[str | None, bytes]:

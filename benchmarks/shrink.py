@@ -22,8 +22,8 @@ from typing import Any
 from mutants import options_of
 
 from splitbrain import Run, simulate
-from splitbrain.harness import options
-from splitbrain.harness.replay.artefact import read_artefact
+from splitbrain.harness.definition import options
+from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from splitbrain.raft_impl.mutants import MUTANTS

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, TypeVar, cast
 from zlib import crc32
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint

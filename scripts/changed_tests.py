@@ -17,6 +17,7 @@ _OTHER_TESTS = {
     "harness/environments": ["conformance/test_*.py"],
     "harness/checks": ["harness/evidence/test_*.py"],
     "harness/cluster": ["harness/evidence/test_*.py"],
+    "harness/definition": ["harness/evidence/test_*.py", "harness/explore/test_*.py"],
     "harness/explore": ["harness/evidence/test_*.py"],
     "harness/run": ["harness/evidence/test_*.py"],
     "benchmarks": ["test_*benchmark*.py", "test_known_bugs.py"],

@@ -26,8 +26,8 @@ from splitbrain.harness.campaign.gate import baseline
 from splitbrain.harness.cli import COMMANDS, build_application
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.nemesis import FAULTS
-from splitbrain.harness.replay import artefact
 from splitbrain.harness.report.page.document import CHARTS
+from splitbrain.harness.stored_runs import artefact
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads import WORKLOADS

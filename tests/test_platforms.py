@@ -114,7 +114,7 @@ def test_a_run_that_was_made_on_linux_is_checked(splitbrain, tmp_path):
 @elsewhere
 def test_a_record_is_not_read_through_a_symbolic_link(python, tmp_path):
     (tmp_path / "link").symlink_to("stale.csv")
-    program = "import pathlib, splitbrain.harness.untrusted as untrusted; untrusted.read(pathlib.Path('link'))"
+    program = "import pathlib, splitbrain.harness.safety.untrusted as untrusted; untrusted.read(pathlib.Path('link'))"
     assert "BadRecord: link: a symbolic link" in python("-c", program, code=1).stderr
 
 

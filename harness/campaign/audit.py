@@ -13,17 +13,17 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate.decision import PlannedRuns
 from splitbrain.harness.campaign.plan.expand import select_shard
 from splitbrain.harness.campaign.summary import Summary
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.stored_runs.jobs import Job
 from splitbrain.harness.stored_runs.legacy import upgrade_text
 from splitbrain.harness.stored_runs.row import Row
 from splitbrain.harness.stored_runs.verification import RunRecord, find_missing_file, parse_run_name, read_record
-from splitbrain.harness.untrusted import BadRecord
 
 
 class Audit(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,12 +8,12 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from splitbrain.harness.checks.exercised import PointRow, list_warnings, rank_points, sum_point_rows
-from splitbrain.harness.definition import define
-from splitbrain.harness.explore.profiles import ELECTIONS, PROFILES
-from splitbrain.harness.options import Options
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.profiles import ELECTIONS, PROFILES
+from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.untrusted import MAX_INTEGER, Count
 
 _IDLE_ROTATIONS = 3
 """Some points occur only after a rare crash, and no episode can be expected to hit them."""

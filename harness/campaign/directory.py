@@ -29,20 +29,20 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import MAX_RUNS, NONE, Plan
+from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import shell, short
-from splitbrain.harness.options import OPTIONS
 from splitbrain.harness.run import violation_marker
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import shell, short
+from splitbrain.harness.safety.untrusted import BadRecord, Integer, Timestamp
 from splitbrain.harness.store import DEFINITION, PAGE, RESULTS, SUMMARY, is_link_name, save, stamp, sync
 from splitbrain.harness.stored_runs import legacy
 from splitbrain.harness.stored_runs.files import Assignment, NameOrNone, Seed
 from splitbrain.harness.stored_runs.jobs import Cell, Job
 from splitbrain.harness.systems import SYSTEMS, find_system_flag, is_compose_file
-from splitbrain.harness.untrusted import BadRecord, Integer, Timestamp
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
 

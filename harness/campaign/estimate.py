@@ -13,13 +13,13 @@ import msgspec
 from splitbrain.harness.campaign.create import resolve_defaults, validate_cells
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.schema import Plan
-from splitbrain.harness.options import MIXED, MIXED_RATES, Options
+from splitbrain.harness.definition.options import MIXED, MIXED_RATES, Options
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, read_timeouts
 from splitbrain.harness.run.wrapper import estimate_wall_s
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import is_simulated_program
-from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS, read_timeouts
 
 _ESTIMATE_SAMPLE_SIZE = 50
 _GUESSED_OVERHEAD_S = 10.0

@@ -17,7 +17,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.audit import audit_campaign
 from splitbrain.harness.campaign.directory import (
     CAMPAIGN_FILE,
@@ -29,11 +28,12 @@ from splitbrain.harness.campaign.directory import (
 from splitbrain.harness.campaign.plan.load import Table, apply_overrides, load_plan
 from splitbrain.harness.campaign.plan.schema import Gate, Plan
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord, Timestamp
 from splitbrain.harness.store import STAMP, is_link_name
 from splitbrain.harness.stored_runs import legacy
 from splitbrain.harness.stored_runs.files import load_assignment
 from splitbrain.harness.stored_runs.times import format_time
-from splitbrain.harness.untrusted import BadRecord, Timestamp
 
 _CAMPAIGN_NAME_PATTERN = rf"(?P<plan>.+)-(?P<time>{STAMP})"
 """The name of a campaign's directory: the name of its plan and a timestamp."""

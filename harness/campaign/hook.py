@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import IO
 
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.store import ARTEFACT, RESULTS
 from splitbrain.harness.stored_runs.row import Outcome, Row
 

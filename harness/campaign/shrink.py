@@ -16,15 +16,15 @@ from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failur
 from splitbrain.harness.campaign.plan.schema import Plan
 from splitbrain.harness.campaign.pools.local import ChildProcesses, terminate_process
 from splitbrain.harness.campaign.prune import files
+from splitbrain.harness.definition.command_lines import sensitive_settings, user_code_flags
+from splitbrain.harness.definition.options import to_arguments
 from splitbrain.harness.environments.temporary import scratch_directory
-from splitbrain.harness.options import to_arguments
-from splitbrain.harness.replay.command import sensitive_settings, user_code_flags
+from splitbrain.harness.safety.untrusted import require_inside
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
 from splitbrain.harness.store import Say
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.run import read_json
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.untrusted import require_inside
 
 _MIN_BUDGET_S = 1.0
 """With a smaller budget, a failure is hardly ever reproduced."""

@@ -9,8 +9,8 @@ import msgspec
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.campaign.coverage import SystemCoverage, measure_coverage
 from splitbrain.harness.campaign.directory import CampaignDirectory
+from splitbrain.harness.safety.untrusted import Count, Integer
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
-from splitbrain.harness.untrusted import Count, Integer
 
 
 class RunSummary(msgspec.Struct, frozen=True, omit_defaults=True):

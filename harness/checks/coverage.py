@@ -17,12 +17,12 @@ from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.clients.base import ANSWERS, Blocking
-from splitbrain.harness.escape import short
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.history import describe_missed_processes, find_skip_reasons, unproved_nodes
 from splitbrain.harness.nemesis.impact import FaultRow
-from splitbrain.harness.test import Test
-from splitbrain.harness.timeouts import describe_setting
+from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.workloads import WORKLOADS
 
 _MIN_UPDATES_TO_EXPECT_OVERLAP = 100

@@ -23,9 +23,9 @@ from splitbrain.harness.checks.outcome import (
     failed_check,
 )
 from splitbrain.harness.environments.base import Environment, Node
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.runtime import Connections
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import checks
 from splitbrain.harness.systems.base import System
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from splitbrain.harness.untrusted import MAX_INTEGER, Count
+from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 
 FAULT, PROFILE, LAYER, POINT = "fault", "profile", "layer", "point"
 

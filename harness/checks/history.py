@@ -25,10 +25,10 @@ from splitbrain.harness.checks.outcome import (
     crashed_check,
     failed_check,
 )
-from splitbrain.harness.escape import short
-from splitbrain.harness.signature import Identity, plain_words, without_details
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.signature import Identity, plain_words, without_details
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.test import Test
 from splitbrain.harness.workloads.base import Workload
 
 

@@ -18,12 +18,12 @@ from splitbrain.harness.checks.coverage import (
     find_last_error,
     is_timeout_error,
 )
-from splitbrain.harness.checks.crashes import ExitRow, check_exits, exit_rows
 from splitbrain.harness.checks.exercised import PointRow, Request
-from splitbrain.harness.checks.exits import find_unexplained_exits
+from splitbrain.harness.checks.exit_policy import find_unexplained_exits
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
+from splitbrain.harness.checks.node_exits import ExitRow, check_exits, exit_rows
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.points import list_point_rows, name_point, name_unsynced_files
@@ -31,16 +31,16 @@ from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests, list_layers
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import Downtime, Excuse
-from splitbrain.harness.definition import format_command
+from splitbrain.harness.definition.builder import format_command
+from splitbrain.harness.definition.spellings import Spellings
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
-from splitbrain.harness.stored_runs.legacy import Spellings
+from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import Program
-from splitbrain.harness.test import Test
-from splitbrain.harness.variables import Occurrence
 
 _SAFETY_CHECKS = ("linearizable", "invariants")
 
@@ -59,7 +59,7 @@ class Results(msgspec.Struct, frozen=True):
     `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     `images` has the id of the image of each Compose service, or of each image that the adapter names.
     `requests` says what was asked and what happened. `downtime` and `excuses` are those of `cluster.ledger`.
-    `settings` are those of the system that were given or drawn. For `variables`, see `harness.variables`.
+    `settings` are those of the system that were given or drawn. For `variables`, see `harness.safety.variables`.
     """
 
     verdict: Verdict

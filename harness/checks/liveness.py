@@ -25,10 +25,10 @@ from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolatio
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.clients.cas_objects import CONTENDED
 from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.failures.signature import without_details
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.signature import without_details
+from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.timeouts import describe_setting
 
 _MAX_COUNTED_GAP_NS = 1_500_000_000
 """The most that a gap between two failures adds to a stall. Clients may have been idle, or the harness suspended."""

@@ -11,14 +11,14 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import untrusted
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
 from splitbrain.harness.environments.sim.programs.output import decode_line, read_printed_lines
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.stored_runs.run import SavedResults
-from splitbrain.harness.untrusted import BadRecord, node_files
 
 _MAX_LINE_BYTES = 1 << 20
 """A longer line is searched in pieces."""

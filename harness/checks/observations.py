@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.exits import ExitPolicy
+from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.clients.base import Blocking

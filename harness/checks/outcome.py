@@ -19,8 +19,8 @@ from splitbrain.checkers.result import Failure as CustomFailure
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
-from splitbrain.harness.escape import short
-from splitbrain.harness.signature import Identity
+from splitbrain.harness.failures.signature import Identity
+from splitbrain.harness.safety.escape import short
 
 MAX_STORED_KEYS = 100
 MAX_CUSTOM_RULES = 50

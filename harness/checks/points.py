@@ -12,10 +12,10 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.checks.outcome import AnyViolation, Check, DescribedViolation, LivenessViolation
-from splitbrain.harness.escape import short
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.fault import AT
 from splitbrain.harness.nemesis.impact import FaultRow
-from splitbrain.harness.test import Test
+from splitbrain.harness.safety.escape import short
 
 
 def list_point_rows(seen: Mapping[str, int], faults: Sequence[FaultRow]) -> list[PointRow]:

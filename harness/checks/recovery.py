@@ -22,9 +22,9 @@ from splitbrain.harness.checks.liveness import (
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, Failure, LivenessViolation, failed_check
 from splitbrain.harness.cluster.ledger import RECOVERY, use_excuse
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.test import Test
-from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.workloads import WORKLOADS
 
 

@@ -17,9 +17,10 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.points import describe_missed_point
 from splitbrain.harness.clients.base import is_answer
+from splitbrain.harness.definition import profiles
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.environments import ENVIRONMENTS
-from splitbrain.harness.explore import profiles
-from splitbrain.harness.explore.plan import find_situation
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
@@ -28,7 +29,6 @@ from splitbrain.harness.nemesis.option import NemesisSpec, format_fault, list_al
 from splitbrain.harness.nemesis.selection import is_skipped, missing_capabilities, select_layers
 from splitbrain.harness.nemesis.substitution import describe_substitutions
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import Test
 
 
 class Requests:

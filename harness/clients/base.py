@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 
 class Definite(Exception):  # noqa: N818 - an outcome, not a malfunction

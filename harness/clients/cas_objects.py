@@ -16,7 +16,7 @@ from numbers import Number
 from typing import Any
 
 from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 MAX_CAS_ATTEMPTS = 10
 CONTENDED = "others were faster"

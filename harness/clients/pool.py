@@ -14,10 +14,10 @@ from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import ClientCommand, Definite, Indefinite
 from splitbrain.harness.clients.process import ClientGone, ClientProcess, Launch, build_variables
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.runtime import Connections, Node
+from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import CLIENT_LOG
-from splitbrain.harness.timeouts import describe_setting
 
 _MIN_RESTART_S = 5.0
 _RESTART_FACTOR = 4

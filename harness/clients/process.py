@@ -16,10 +16,10 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation, describe_status
-from splitbrain.harness.tether import kill_group, tether
-from splitbrain.harness.untrusted import Integer
+from splitbrain.harness.nodes.tether import kill_group, tether
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import Integer
 
 _MAX_LINE_BYTES = 1 << 26
 _STDOUT = 1

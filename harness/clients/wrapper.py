@@ -24,7 +24,7 @@ from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned, is_listed_as_definite
 from splitbrain.harness.clients.threads import ClientLoops, ClientThread, Reply, ReplyTimer, TimedCoroutine
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError)
 

@@ -16,11 +16,11 @@ from splitbrain.harness.cluster.membership import Members, SingleMembers
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Deployment, Environment, Node, NodeObservation, Pair
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.signature import without_details
+from splitbrain.harness.failures.signature import without_details
+from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
 from splitbrain.harness.systems.support import changes_singly
-from splitbrain.harness.timeouts import describe_setting
 
 _POLL_S = 0.1
 _EXIT_POLL_NS = 2_000_000_000

@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.harness.agent.causes import find_cause
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS, ProcessExit
 from splitbrain.harness.environments.base import Machines, Node
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 _POLL_S = 1.0
 _EXTERNAL_EXIT_CAUSES = {

@@ -17,8 +17,8 @@ from splitbrain.harness.cluster.ledger import EXITS, LOGS
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.runtime import Connections
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.support import ADD, REMOVE
 

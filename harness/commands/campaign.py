@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 from click.exceptions import Exit
 
+from splitbrain.harness.cleanup.undo_log import find_uncleaned_runs
 from splitbrain.harness.commands.console.flags import (
     ComposeFlag,
     axis_parameters,
@@ -30,11 +31,10 @@ from splitbrain.harness.commands.console.flags import (
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.gate import GateOptions, GateRunner, print_decision
+from splitbrain.harness.definition.options import PLAN_KEYS, declare, is_omitted
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, Interrupted, UsageError, missing_package
-from splitbrain.harness.escape import shell, short
-from splitbrain.harness.options import PLAN_KEYS, declare, is_omitted
+from splitbrain.harness.safety.escape import shell, short
 from splitbrain.harness.systems import choose_system
-from splitbrain.harness.undo_log import find_uncleaned_runs
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
@@ -259,7 +259,7 @@ def _load_campaign_to_resume(
 
 def _require_trusted_code(definition: Definition, user_plan: Plan) -> None:
     """Raise `UsageError` if the recorded campaign would run custom code that the user has not named explicitly."""
-    from splitbrain.harness.replay.command import user_code_flags
+    from splitbrain.harness.definition.command_lines import user_code_flags
 
     trusted = {name for axis in (user_plan.axes.system, user_plan.axes.workload) for name in axis}
     flags = {word for cell in definition.cells for word in user_code_flags(cell.system, cell.workload or "")}

@@ -12,7 +12,7 @@ from click.exceptions import Exit
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:  # otherwise imported inside functions, so that `--help` is fast
     from splitbrain.harness.campaign.audit import Audit

@@ -12,9 +12,9 @@ from splitbrain.harness.commands.console.execution import execute, print_results
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.errors import INVALID, VALID
-from splitbrain.harness.options import Options
 from splitbrain.harness.run.environment import choose
 from splitbrain.harness.store import create_run_directory
 

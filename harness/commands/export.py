@@ -15,18 +15,17 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.models.properties import is_property_model
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import escape
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
-from splitbrain.harness.definition import fix_tuning, with_scenario, with_schedule
+from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
+from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.validation import validate_test
+from splitbrain.harness.definition.variation import follows_from_seed
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.explore.plan import follows_from_seed
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.replay.artefact import Artefact, read_artefact
-from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.report.regression import (
     choose_history,
@@ -36,15 +35,16 @@ from splitbrain.harness.report.regression import (
     render_transactions_test,
 )
 from splitbrain.harness.run.wrapper import unwrap
+from splitbrain.harness.safety import escape
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import require_file
 from splitbrain.harness.shrink.original import find_run
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
+from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
 from splitbrain.harness.stored_runs.run import load_results, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS, choose_system
-from splitbrain.harness.test import Test
-from splitbrain.harness.untrusted import require_file
-from splitbrain.harness.validation import validate_test
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
 

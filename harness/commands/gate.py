@@ -20,7 +20,7 @@ from splitbrain.harness.commands.console.flags import dataclass_parameters, with
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import shell
+from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.store import replace_file
 
 if TYPE_CHECKING:

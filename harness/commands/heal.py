@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from click.exceptions import Exit
 
+from splitbrain.harness.cleanup.heal import heal, heal_unrecorded
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.errors import UNKNOWN, VALID
-from splitbrain.harness.heal import heal, heal_unrecorded
 
 
 def heal_command() -> None:

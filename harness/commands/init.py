@@ -10,11 +10,11 @@ from typing import Annotated, NamedTuple
 
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
-from splitbrain.harness.compose.names import split_compose_files
+from splitbrain.harness.definition.options import join_alternatives
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import shell, short
-from splitbrain.harness.options import join_alternatives
+from splitbrain.harness.safety.escape import shell, short
 from splitbrain.harness.systems import choose_system
+from splitbrain.harness.systems.names import split_compose_files
 
 _TEMPLATES = Path(__file__).with_name("init_templates")
 _NAME_PATTERN = r"[A-Za-z][A-Za-z0-9_-]{0,39}"

@@ -13,19 +13,19 @@ from pathlib import Path
 from typing import Annotated
 
 from splitbrain.checkers.formats import jsonl
-from splitbrain.harness import untrusted
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
+from splitbrain.harness.definition.command_lines import replay_command
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UNKNOWN, UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.replay.artefact import Artefact
-from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.replay.difference import first_difference, list_changed_versions
 from splitbrain.harness.run.wrapper import OUTPUT, WRAPPERS, Inspection
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import HISTORY
+from splitbrain.harness.stored_runs.artefact import Artefact
 from splitbrain.harness.stored_runs.run import read_results
-from splitbrain.harness.validation import validate_test
 
 
 @dataclass(frozen=True)

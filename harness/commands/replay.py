@@ -1,6 +1,6 @@
 """`splitbrain replay`: re-run a recorded test, from its artefact or its run directory.
 
-`harness.replay.artefact` builds the replayed test and interprets its results.
+`harness.stored_runs.artefact` builds the replayed test and interprets its results.
 """
 
 from __future__ import annotations
@@ -24,31 +24,30 @@ from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.commands.inspection import Stop, inspect_run
+from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
+from splitbrain.harness.definition.options import OPTIONS
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupted, InterruptedElsewhere, UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.replay.artefact import (
-    Artefact,
-    OtherVersion,
-    build_replay_test,
-    first_signature,
-    is_exact_replay,
-    list_failures,
-    read_artefact,
-)
-from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.replay.difference import Difference, first_difference, have_same_history, list_changed_versions
+from splitbrain.harness.replay.plan import build_replay_test, is_exact_replay
 from splitbrain.harness.replay.recurrence import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.environment import choose
 from splitbrain.harness.run.wrapper import WRAPPERS
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.shrink.original import find_run
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, create_run_directory
+from splitbrain.harness.stored_runs.artefact import (
+    Artefact,
+    OtherVersion,
+    first_signature,
+    list_failures,
+    read_artefact,
+)
 from splitbrain.harness.stored_runs.run import SavedResults
 from splitbrain.harness.systems import choose_system
-from splitbrain.harness.test import Test
-from splitbrain.harness.validation import validate_test
 from splitbrain.harness.version import VERSION
 
 _WALL_S, _MAX_TIMES = 600, 1_000_000

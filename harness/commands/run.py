@@ -13,11 +13,11 @@ from splitbrain.harness.commands.console.flags import ComposeFlag, option_parame
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.options import Options
 from splitbrain.harness.run.environment import choose, require_possible
-from splitbrain.harness.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.store import claim_directory, create_run_directory
 from splitbrain.harness.systems import choose_system
 

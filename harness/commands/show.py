@@ -39,7 +39,7 @@ def show_command(
 
 
 def _show_timeline(text: str, path: Path | None, terminal: Terminal) -> None:
-    from splitbrain.harness.replay.excerpt import merge_timeline
+    from splitbrain.harness.timeline.excerpt import merge_timeline
 
     if path is None or not any((path / name).exists() for name in (DEFINITION, RESULTS)):
         raise UsageError(f"{text}: --timeline needs the directory of one run; splitbrain runs lists them")
@@ -55,11 +55,11 @@ def _show_campaign(text: str, path: Path | None, store: Path, terminal: Terminal
     `path` is the directory that `text` names, if any. Raises `UsageError` if there is no such campaign, or if it has
     not ended or has no report.
     """
-    from splitbrain.harness import untrusted
     from splitbrain.harness.campaign.audit import audit_campaign
     from splitbrain.harness.campaign.find import find_campaign, list_campaigns
     from splitbrain.harness.campaign.summary import Summary
-    from splitbrain.harness.escape import lines, short
+    from splitbrain.harness.safety import untrusted
+    from splitbrain.harness.safety.escape import lines, short
 
     is_path = (path is not None and (path / "campaign.json").exists()) or Path(text).is_file()
     if not is_path and not list_campaigns(store, text):

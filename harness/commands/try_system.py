@@ -12,16 +12,17 @@ from typing import Annotated, Any
 
 from click.exceptions import Exit
 
-from splitbrain.harness import options as options_table
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition import options as options_table
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailure, UsageError
-from splitbrain.harness.options import Options
 from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
 from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
 from splitbrain.harness.run.wrapper import unwrap
@@ -29,7 +30,6 @@ from splitbrain.harness.smoke_test.runner import Finding, StepOutcome, run_smoke
 from splitbrain.harness.store import CLIENT_LOG, RunDirectory
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.base import System, has_built_in_nodes
-from splitbrain.harness.test import Test
 
 _EXCLUDED_OPTIONS = (
     *("system", "mutant", "nemesis", "concurrency", "rate"),

@@ -17,7 +17,7 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.resources import VOLUME
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
 from splitbrain.harness.environments.real.tasks import gather_all
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 _INITIAL, _FILLED = f"{VOLUME}/.initial", f"{VOLUME}/.filled"
 """What a node's data was before its first start, and an empty file with the time of that."""

@@ -44,10 +44,10 @@ from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADL
 from splitbrain.harness.environments.real.environment import FilterRequest
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import HELPER_LOGS
 from splitbrain.harness.systems.commands import ask_adapter
-from splitbrain.harness.timeouts import describe_setting
 
 _COMPOSE_TIMEOUT_S = 300.0
 _GRACE_S = 30.0

@@ -21,7 +21,7 @@ from splitbrain.harness.compose.network import HOST_GATEWAY, list_machine_names
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.project import Project
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import shell, terminal
+from splitbrain.harness.safety.escape import shell, terminal
 
 _DEFAULT_FILE = r"(docker-)?compose\.ya?ml"
 _OVERRIDES = [f"{stem}.override.{suffix}" for stem in ("compose", "docker-compose") for suffix in ("yml", "yaml")]

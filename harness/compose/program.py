@@ -16,8 +16,8 @@ from typing import Any
 from splitbrain.harness.agent.deadline import Deadline, run_patiently, scale_to_load
 from splitbrain.harness.environments.real.tasks import wait_for_result
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.tether import kill_group, tether
+from splitbrain.harness.nodes.tether import kill_group, tether
+from splitbrain.harness.safety.escape import short
 
 Model = dict[str, Any]
 """A project, or a part of one, as Compose resolves it: in the long syntax, with all variables and paths expanded."""

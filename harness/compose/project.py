@@ -13,7 +13,7 @@ from pathlib import Path
 from splitbrain.harness.compose.expansion import expand_hooks
 from splitbrain.harness.compose.program import Model, read_model
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 SECTION = "x-splitbrain"
 

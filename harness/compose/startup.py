@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 _STARTED, _HEALTHY, COMPLETED = "service_started", "service_healthy", "service_completed_successfully"
 

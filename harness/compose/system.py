@@ -17,17 +17,17 @@ import msgspec
 from splitbrain.harness.clients.base import ClientCommand, split_command
 from splitbrain.harness.compose import guard
 from splitbrain.harness.compose.expansion import name_replicas
-from splitbrain.harness.compose.names import join_compose_files, split_compose_files
 from splitbrain.harness.compose.project import SECTION, Project
 from splitbrain.harness.compose.startup import guess_jobs
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.timeouts import Timeouts
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import WORD
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.names import join_compose_files, split_compose_files
 from splitbrain.harness.systems.support import declares, find_client_command
-from splitbrain.harness.timeouts import Timeouts
-from splitbrain.harness.untrusted import WORD
 from splitbrain.harness.workloads import WORKLOADS
 
 _ATTRIBUTES = (

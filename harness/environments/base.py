@@ -25,7 +25,7 @@ import msgspec
 
 from splitbrain.harness.agent.measurements import Listener, Measurement, PortUse, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.shaping import Traffic
-from splitbrain.harness.environments.crashes import CrashRecorder
+from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.points import CrashPoints, PointWatch
 from splitbrain.harness.environments.settings import ClockSetting as ClockSetting

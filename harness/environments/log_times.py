@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 import msgspec
 
-from splitbrain.harness.untrusted import Count, Integer
+from splitbrain.harness.safety.untrusted import Count, Integer
 
 
 class LogTimes(msgspec.Struct, frozen=True):

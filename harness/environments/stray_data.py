@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 _MAX_DIRECTORIES, _MAX_PATH_LENGTH = 3, 300
 

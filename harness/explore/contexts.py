@@ -11,7 +11,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from splitbrain.harness.environments.points import ContextsByPoint, add_points_before
-from splitbrain.harness.untrusted import Count
+from splitbrain.harness.safety.untrusted import Count
 
 PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
 Context = PointName

@@ -10,9 +10,9 @@ from random import Random
 
 from msgspec import Struct
 
+from splitbrain.harness.definition import profiles
+from splitbrain.harness.definition.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
 from splitbrain.harness.environments.points import format_context_pattern, format_exact_pattern
-from splitbrain.harness.explore import profiles
-from splitbrain.harness.explore.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
 from splitbrain.harness.explore.sweep import ERRORS, KILL, Aim
 from splitbrain.harness.nemesis.scenario import (
     Scenario,

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from splitbrain.harness import untrusted
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore.sweep import Sweep
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import Say, save
-from splitbrain.harness.untrusted import BadRecord
 
 DIRECTORY = ".points"
 

@@ -20,10 +20,10 @@ from typing import Final, Literal, NamedTuple
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.profiles import RECOVERY, SERVICE
 from splitbrain.harness.environments.points import ContextsByPoint, format_exact_pattern
 from splitbrain.harness.explore.contexts import Context, Contexts, PointName
-from splitbrain.harness.explore.profiles import RECOVERY, SERVICE
-from splitbrain.harness.untrusted import Count, Integer
+from splitbrain.harness.safety.untrusted import Count, Integer
 
 Crash = Literal[
     "kill", "lose", "torn",

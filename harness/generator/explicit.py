@@ -10,7 +10,7 @@ from msgspec import Struct
 from splitbrain.checkers.history import Event
 from splitbrain.harness.generator import Generator, Step
 from splitbrain.harness.generator.context import PENDING, Context, Later
-from splitbrain.harness.untrusted import Integer
+from splitbrain.harness.safety.untrusted import Integer
 
 
 class ScheduledOperation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

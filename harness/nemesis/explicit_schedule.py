@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.environments.points import is_exact_pattern
-from splitbrain.harness.escape import short
 from splitbrain.harness.generator import AnyOf, Generator, Sequential, Step, TimeLimit, Until, nemesis
 from splitbrain.harness.generator.context import PENDING, Context, Later, Template
 from splitbrain.harness.nemesis import FAULTS, fault_type, sort_fault_names
@@ -32,7 +31,8 @@ from splitbrain.harness.nemesis.history import (
 )
 from splitbrain.harness.nemesis.option import is_known_fault
 from splitbrain.harness.nemesis.random_schedule import Deadlines, overtime_generator
-from splitbrain.harness.untrusted import Integer
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import Integer
 
 _MAX_OVERTIME_NS = 600_000_000_000
 

@@ -15,10 +15,10 @@ from typing import ClassVar, Final, Self
 import msgspec
 
 from splitbrain.harness.environments.base import Capability
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.injection import AbstractStruct, Injection
 from splitbrain.harness.nemesis.targets import LEADER, MINORITY_TARGETS, SOURCE, ClusterView
 from splitbrain.harness.nemesis.units import Parameter
+from splitbrain.harness.safety.escape import short
 
 ON: Final = "on"
 """The option of any fault that gives a regular expression: the fault is injected when a node logs a matching line."""

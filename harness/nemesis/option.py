@@ -24,9 +24,9 @@ from splitbrain.harness.nemesis.fault import (
 )
 from splitbrain.harness.nemesis.targets import SOURCE
 from splitbrain.harness.nemesis.units import format_number
+from splitbrain.harness.safety.untrusted import WORD, Word
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.faults import FAULT_NAME, list_custom_faults
-from splitbrain.harness.untrusted import WORD, Word
 
 ALL = "all"
 NONE = "none"
@@ -56,7 +56,7 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def is_drawn(self) -> bool:
-        """Whether `all` selected the fault, and the profile of the seed gave it options (`harness.swarm`)."""
+        """Whether `all` selected the fault, and the profile of the seed gave it options (`harness.definition.presets`)."""
         return not self.named and bool(self.given)
 
     @property

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch, format_choice_pattern
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
 from splitbrain.harness.nemesis.option import NemesisSpec
@@ -34,6 +33,7 @@ from splitbrain.harness.nemesis.substitution import format_contexts
 from splitbrain.harness.nemesis.targets import SOURCE, Trigger
 from splitbrain.harness.nemesis.watchers import LogWatcher, PointWatcher
 from splitbrain.harness.nemesis.worker import Nemesis
+from splitbrain.harness.safety.escape import short
 
 _POLL_S = 0.1
 _PROMPT_POLL_S = 0.01

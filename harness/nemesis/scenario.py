@@ -22,12 +22,12 @@ from msgspec import Struct
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import AT, ON, find_target, find_trigger_problem, has_trigger
 from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nemesis.units import format_number, time_ms
+from splitbrain.harness.safety.escape import short
 
 Scenario = tuple[str, ...]
 """The steps as the user wrote them."""

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from splitbrain.harness.environments.points import PointWatch
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 MAX_FRUITLESS_ATTEMPTS = 3
 """How often a run may fail to try a new context. Once proves little: a context may be rare, or a node slow."""

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import msgspec
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
     from subprocess import CompletedProcess

@@ -9,9 +9,9 @@ from typing import BinaryIO
 
 import msgspec
 
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord, require_file
 from splitbrain.harness.store import HISTORY
-from splitbrain.harness.untrusted import BadRecord, require_file
 
 _MAX_LINE_BYTES = 1 << 20
 

@@ -8,9 +8,9 @@ import msgspec
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.failure_rate import upper_bound
-from splitbrain.harness.replay.artefact import first_signature
-from splitbrain.harness.signature import Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.failures.rate import upper_bound
+from splitbrain.harness.failures.signature import Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.stored_runs.artefact import first_signature
 
 _CONFIDENCE = 0.95
 

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 
 import msgspec
 
-from splitbrain.harness import options
+from splitbrain.harness.definition import options
+from splitbrain.harness.definition.command_lines import sensitive_settings, user_code_flags
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import shell
-from splitbrain.harness.replay.command import sensitive_settings, user_code_flags
-from splitbrain.harness.test import Test
+from splitbrain.harness.safety.escape import shell
 
 
 def with_code(test: Test, system: str | None = None, workload: str | None = None) -> Test:

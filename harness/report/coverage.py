@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness.checks.exercised import PointRow, rank_points
 from splitbrain.harness.cluster.ledger import Excuse
-from splitbrain.harness.escape import short
 from splitbrain.harness.report.html import Table
+from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
     from splitbrain.harness.campaign.coverage import SystemCoverage

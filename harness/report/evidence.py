@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import Count
 from splitbrain.harness.stored_runs.run import convert_or_none
-from splitbrain.harness.untrusted import Count
 
 _MAX_MEASUREMENT_LENGTH = 1000
 _PLAIN_FLOATS = (1e6, 1e15)

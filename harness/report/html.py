@@ -13,7 +13,7 @@ from pathlib import Path
 from string import Template
 from typing import NamedTuple
 
-from splitbrain.harness import escape as escaped
+from splitbrain.harness.safety import escape as escaped
 
 ORIGINAL_LINK = '<a id="original" href="'
 """How the link from a shrunk run to its original begins. A relative address follows."""

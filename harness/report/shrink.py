@@ -8,10 +8,10 @@ from statistics import median
 
 from msgspec.structs import replace
 
-from splitbrain.harness.escape import short
-from splitbrain.harness.replay.command import replay_command
+from splitbrain.harness.definition.command_lines import replay_command
+from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Measurement, Setting, Summary
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.run import read_json, read_test
 

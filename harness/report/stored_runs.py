@@ -8,11 +8,11 @@ from pathlib import Path
 
 from splitbrain.checkers.models import name_promise
 from splitbrain.harness.campaign.coverage import sum_points
-from splitbrain.harness.escape import short, terminal
 from splitbrain.harness.nemesis.impact import Effect, FaultRow
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.text import check_lines, render_error_lines
+from splitbrain.harness.safety.escape import short, terminal
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.run import SavedResults, read_test

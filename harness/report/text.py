@@ -14,22 +14,27 @@ from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import escape
 from splitbrain.harness.checks.coverage import ErrorShare, error_shares
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.checks.outcome import CUSTOM_FAILURES
+from splitbrain.harness.definition.command_lines import (
+    bug_report_command,
+    list_confirmations,
+    replay_command,
+    user_code_flags,
+)
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.scenario import list_single_roles
-from splitbrain.harness.replay.command import bug_report_command, list_confirmations, replay_command, user_code_flags
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
 from splitbrain.harness.run.rounds import measure_rounds
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.safety import escape
+from splitbrain.harness.safety.untrusted import BadRecord, require_file
 from splitbrain.harness.store import PAGE
 from splitbrain.harness.stored_runs.run import SavedResults, SavedTest
 from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.systems.program import describe_programs
-from splitbrain.harness.test import Test
-from splitbrain.harness.untrusted import BadRecord, require_file
 
 
 class CheckLine(Protocol):
@@ -105,7 +110,7 @@ def _list_details(results: Results, skipped: str = "") -> list[str]:
 
 def timeline_lines(run: Path, signature: Signature | None = None) -> list[str]:
     """Return the timeline of a failed run under a title, or nothing if the run did not fail."""
-    from splitbrain.harness.replay.timeline import timeline  # imported late, since valid runs do not need it
+    from splitbrain.harness.timeline.build import timeline  # imported late, since valid runs do not need it
 
     entries = timeline(run, signature)
     return [_TIMELINE_TITLE, *map(str, entries)] if entries else []
@@ -116,7 +121,7 @@ def _render_short_timeline(run: Path, max_lines: int) -> list[str]:
 
     Operations are dropped first, since the counterexample lists them too, and then the earliest entries.
     """
-    from splitbrain.harness.replay.timeline import shorten, timeline
+    from splitbrain.harness.timeline.build import shorten, timeline
 
     entries = timeline(run)
     if len(entries) < max_lines:

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from splitbrain.harness.checks.exercised import PROFILE, list_warnings
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
-from splitbrain.harness.explore.profiles import ELECTIONS, MIX
+from splitbrain.harness.definition.profiles import ELECTIONS, MIX
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.faults.data import REPLACED
 from splitbrain.harness.nemesis.faults.process import KILLED_AFTER_S
 from splitbrain.harness.nemesis.substitution import describe_substitutions
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.test import Test
 
 _MIN_NODES_FOR_FAILOVER = 3
 

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from splitbrain.harness import undo_log
+from splitbrain.harness.cleanup import undo_log
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability, Environment
 from splitbrain.harness.environments.sim.programs import support
@@ -25,7 +26,6 @@ from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, has_built_in_nodes, is_simulated_program
 from splitbrain.harness.systems.support import declares
-from splitbrain.harness.test import Test
 
 if TYPE_CHECKING:
     from splitbrain.harness.environments.ssh.login import SshAccess

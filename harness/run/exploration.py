@@ -15,13 +15,14 @@ from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import PAUSED
+from splitbrain.harness.definition import profiles
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, SURVEY_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
-from splitbrain.harness.explore.plan import find_situation
 from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, KILL, Aim, Crash, Failure, Sweep
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
@@ -30,11 +31,10 @@ from splitbrain.harness.nemesis.scenario import WaitForPoint, WaitForUpdate, awa
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
 from splitbrain.harness.run.substitutes import SubstituteRounds
+from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.stored_runs.files import load_assignment
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.test import Test
-from splitbrain.harness.untrusted import BadRecord
 from splitbrain.harness.workloads import WORKLOADS
 
 _POLL_S = 0.1

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exits import ExitPolicy, excuse_exit, find_unexplained_exits
+from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit, find_unexplained_exits
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.run.history_file import HistoryFile

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.selection import (
     RecurringFault,
@@ -18,7 +19,6 @@ from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.systems.base import System, is_simulated_program
 from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.systems.support import changes_singly, describe_missing_methods, find_lacking
-from splitbrain.harness.test import Test
 
 
 def select_run_faults(

@@ -11,21 +11,21 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
 from splitbrain.harness.checks.coverage import find_last_error
-from splitbrain.harness.checks.exits import ExitPolicy
+from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.escape import short
 from splitbrain.harness.generator import After, EachProcess, Generator, Template, Until, clients, operations
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run.driver import Driver, Worker
 from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.test import Test
 from splitbrain.harness.workloads.base import CatchesUp, Workload
 from splitbrain.harness.workloads.pace import Pace
 

@@ -16,13 +16,13 @@ from msgspec.structs import replace
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import POINT, PointRow, sum_point_rows
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS
 from splitbrain.harness.run.runner import create_session, create_source, execute_and_check, save_results
 from splitbrain.harness.store import DEFINITION, RunDirectory
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.test import Test
 
 
 def run_first_starts(

@@ -8,23 +8,23 @@ from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.definition.options import RANDOM_TUNING
+from splitbrain.harness.definition.presets import describe_profile
+from splitbrain.harness.definition.profiles import PROFILES
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.explore.profiles import PROFILES
 from splitbrain.harness.generator.explicit import ScheduledOperation
-from splitbrain.harness.options import RANDOM_TUNING
+from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.run.environment import create_environment
 from splitbrain.harness.run.first_start import run_first_starts
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.run.wrapper import WRAPPERS
-from splitbrain.harness.seeds import SEED_ATTRIBUTE
 from splitbrain.harness.store import RunDirectory, Say
-from splitbrain.harness.swarm import describe_profile
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import find_ignored_checks
-from splitbrain.harness.test import Test
-from splitbrain.harness.timeouts import read_timeouts
+from splitbrain.harness.systems.run_state import SEED_ATTRIBUTE
 from splitbrain.harness.workloads import WORKLOADS
 
 

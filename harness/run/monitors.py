@@ -8,20 +8,18 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness import untrusted
-from splitbrain.harness.checks.exits import find_unexplained_exits
+from splitbrain.harness.checks.exit_policy import find_unexplained_exits
 from splitbrain.harness.cluster.base import MUST_STAY_IN_FOREGROUND, Cluster
 from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.environments.base import Environment, Node
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import STATUS_LOG
-from splitbrain.harness.untrusted import BadRecord, Count, Integer, Word
+from splitbrain.harness.stored_runs.samples import StatusSample
 
 _POLL_S = 1.0
 
@@ -77,20 +75,6 @@ async def describe_external_kills(cluster: Cluster) -> str | None:
     return f"{description}, which the harness did not send: {hint}"
 
 
-class StatusSample(msgspec.Struct, frozen=True):
-    """The state of a node from `time` on, in nanoseconds on the history's clock, until its next sample.
-
-    A node is `silent` if its process runs but it gives no status. By `time`, it had printed `log_bytes`.
-    """
-
-    time: Count
-    node: Word
-    state: Literal["up", "silent", "paused", "down"]
-    leads: bool = False
-    term: Integer = 0
-    log_bytes: Count = 0
-
-
 def start_recording(cluster: Cluster, run: Path) -> None:
     """Sample each node until teardown, and append the samples that differ from the node's previous one."""
 
@@ -125,16 +109,3 @@ async def _take_sample(cluster: Cluster, node: Node, is_reachable: bool) -> Stat
 def _append(path: Path, sample: StatusSample) -> None:
     with path.open("ab") as file:
         file.write(msgspec.json.encode(sample) + b"\n")
-
-
-def read_samples(run: Path) -> list[StatusSample]:
-    """Return a run's samples in the order of time, without damaged lines; [] if it has no readable file."""
-    try:
-        lines = untrusted.read(run / STATUS_LOG).splitlines()
-    except BadRecord:
-        return []
-    samples, decoder = [], msgspec.json.Decoder(StatusSample)
-    for line in lines:
-        with suppress(BadRecord):
-            samples.append(untrusted.decode_with(run / STATUS_LOG, line, decoder))
-    return sorted(samples, key=lambda sample: sample.time)

@@ -12,8 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.safety.untrusted import is_text
 from splitbrain.harness.store import NODE_FILES, Say, save
-from splitbrain.harness.untrusted import is_text
 
 
 def remove_node_data(run: Path, nodes: Iterable[str], say: Say) -> None:

@@ -8,13 +8,13 @@ from random import Random
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, list_specs, split_rounds
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.run.rounds import needs_another_round
 from splitbrain.harness.run.substitutes import SubstituteRounds
-from splitbrain.harness.test import Test
 
 
 class ScenarioRounds:

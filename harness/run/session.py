@@ -15,19 +15,20 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.checks.custom import build_unknown_row, run_custom_checks
-from splitbrain.harness.checks.exits import ExitPolicy
+from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.checks.observations import Round, RunObservations
+from splitbrain.harness.cleanup.undo_log import FileUndoLog, NullUndoLog, RunEntry
 from splitbrain.harness.clients.base import ANSWERS, Client, finish_clients, is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import PAUSED
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.variation import list_unexplored
 from splitbrain.harness.environments.base import Capability, Deployment, Environment, Programs
-from splitbrain.harness.environments.crashes import NO_DATA_WANTED
+from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.explore.plan import list_unexplored
 from splitbrain.harness.generator import (
     EXHAUSTED,
     After,
@@ -60,22 +61,21 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.triggers import TriggerScheduler
 from splitbrain.harness.nemesis.worker import Nemesis
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run import monitors
-from splitbrain.harness.run.crashes import keep_crashes
+from splitbrain.harness.run.crash_evidence import keep_crashes
 from splitbrain.harness.run.driver import Driver, Handler, Preparable, Worker
 from splitbrain.harness.run.fail_fast import ViolationWatch, is_due_for_check
 from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.run.final_reads import FinalReads, start_after_expected_exits
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.rounds import RoundPlayer, RoundSource, watch_updates
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import Problem, System
 from splitbrain.harness.systems.checks import list_checks
 from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.systems.program import SystemVersion, find_programs
-from splitbrain.harness.test import Test
-from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS
-from splitbrain.harness.undo_log import FileUndoLog, NullUndoLog, RunEntry
 from splitbrain.harness.workloads.pace import Pace
 
 _SHORT_RECOVERY_LIMIT_S = 10.0

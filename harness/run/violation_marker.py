@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 from enum import Enum
 from pathlib import Path
 
-from splitbrain.harness import untrusted
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import CHECK_STATE, replace_file
-from splitbrain.harness.untrusted import BadRecord
 
 
 class CheckState(Enum):

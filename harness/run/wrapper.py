@@ -10,8 +10,8 @@ from splitbrain.harness.registry import Registry
 
 if TYPE_CHECKING:
     from splitbrain.harness.checks.judge import Results
+    from splitbrain.harness.definition.test import Test
     from splitbrain.harness.store import RunDirectory, Say
-    from splitbrain.harness.test import Test
 
 OUTPUT = "exec.log"
 

@@ -9,21 +9,21 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.generator.explicit import ScheduledOperation
-from splitbrain.harness.replay import timeline
-from splitbrain.harness.replay.artefact import read_artefact
 from splitbrain.harness.replay.recurrence import find_recurrence
 from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.pool import RefusedError, measure_cpu_s
 from splitbrain.harness.shrink.summary import Size
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory
+from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.run import load_results
-from splitbrain.harness.test import Test
-from splitbrain.harness.validation import validate_test
+from splitbrain.harness.timeline import build as timeline
 
 _SHORT_RECOVERY_S = 6.0
 """The recovery limit of the first try. A test that fails and does not recover is rerun with the full limit."""

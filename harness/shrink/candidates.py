@@ -11,7 +11,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition.builder import node_names
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.fault import find_target
@@ -19,7 +20,6 @@ from splitbrain.harness.nemesis.faults.events import COMMON_EVENT
 from splitbrain.harness.nemesis.targets import LEADER, LEADER_OPTIONS
 from splitbrain.harness.shrink.variants import MS, clear_targets, is_closing, limit_ns, with_faults
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import Test
 
 MIN_NODES = 3
 """Two nodes would often suffice, but then any fault removes the majority, which makes the example less convincing."""

@@ -8,12 +8,12 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.harness.options import OPTIONAL_SETTINGS, Settings
+from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, Settings
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.shrink.original import RecordedFailure
 from splitbrain.harness.shrink.summary import Setting, Summary
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.run import convert_or_none, read_results
-from splitbrain.harness.test import Test
 
 _PLAIN_OPTIONS = ("workload", "concurrency", "rate", *Settings.__struct_fields__, *sorted(OPTIONAL_SETTINGS))
 

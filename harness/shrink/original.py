@@ -8,25 +8,26 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.harness.definition import fix_tuning, node_names, with_schedule
+from splitbrain.harness.definition.builder import fix_tuning, node_names, with_schedule
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
 from splitbrain.harness.nemesis.targets import SOURCE
-from splitbrain.harness.replay.artefact import Artefact, build_replay_test, read_artefact
+from splitbrain.harness.nodes.timeouts import read_timeouts
+from splitbrain.harness.replay.plan import build_replay_test
 from splitbrain.harness.replay.trust import with_code
 from splitbrain.harness.run.environment import list_simulated_kinds, require_possible
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.summary import Size
+from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
 from splitbrain.harness.stored_runs.run import SavedResults, read_results
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import Test
-from splitbrain.harness.timeouts import read_timeouts
-from splitbrain.harness.validation import validate_test
 from splitbrain.harness.workloads.pace import MIN_WRITERS
 
 _FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)

@@ -16,16 +16,16 @@ from random import Random
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.attempt import Reproduction, first_leader, try_candidate
 from splitbrain.harness.shrink.candidates import MIN_NODES, generate_candidate, generate_program_candidate
 from splitbrain.harness.shrink.original import Original
 from splitbrain.harness.shrink.pool import WorkerPool
 from splitbrain.harness.shrink.summary import Ending, Size, Summary
-from splitbrain.harness.test import Test
 
 _TARGET_SIZE = {"faults": 3, "operations": 12, "nodes": 4}
 """A size that is easy to read. No further round begins once a failure is this small."""

@@ -7,15 +7,15 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.replay.command import replay_command
-from splitbrain.harness.replay.timeline import timeline
+from splitbrain.harness.definition.command_lines import replay_command
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.run.rounds import measure_rounds
 from splitbrain.harness.shrink.comparison import count_counterexample
 from splitbrain.harness.shrink.summary import SUMMARY, SavedRun, Summary
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, save
 from splitbrain.harness.stored_runs.run import load_results
-from splitbrain.harness.test import Test
+from splitbrain.harness.timeline.build import timeline
 
 
 class ShrunkRun(NamedTuple):

@@ -8,20 +8,20 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import shell
-from splitbrain.harness.replay.timeline import find_earlier_violations
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.run.launch import run_test
+from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.original import Original
 from splitbrain.harness.shrink.pool import WorkerPool, measure_cpu_s
 from splitbrain.harness.shrink.search import ProgramSearch, SimulatorSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Summary
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.stored_runs.run import load_results
-from splitbrain.harness.test import Test
+from splitbrain.harness.timeline.build import find_earlier_violations
 
 Status = Callable[[str], AbstractContextManager[Say]]
 """Announces a long task by its title, and yields a function that takes the task's latest state."""

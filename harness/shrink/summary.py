@@ -7,9 +7,9 @@ from typing import Literal
 
 import msgspec
 
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.impact import Second
-from splitbrain.harness.replay.timeline import TimelineEntry
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.timeline.build import TimelineEntry
 
 SUMMARY = "shrink.json"
 SHRUNK = "shrunk"

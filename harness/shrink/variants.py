@@ -11,12 +11,12 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness.definition import node_names, with_schedule
+from splitbrain.harness.definition.builder import node_names, with_schedule
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
 from splitbrain.harness.nemesis.faults.data import DataFault
-from splitbrain.harness.test import Test
 
 T = TypeVar("T")
 

@@ -9,17 +9,19 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from splitbrain.harness.definition import fix_tuning, with_schedule
+from splitbrain.harness.definition.builder import fix_tuning, with_schedule
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments import AUTO
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.capabilities import Capability
-from splitbrain.harness.replay.artefact import Artefact, build_replay_test
+from splitbrain.harness.replay.plan import build_replay_test
 from splitbrain.harness.replay.trust import with_code, with_sensitive_settings
 from splitbrain.harness.run.environment import choose
 from splitbrain.harness.run.wrapper import unwrap
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.shrink.comparison import add_comparison
 from splitbrain.harness.shrink.original import RecordedFailure, to_original
 from splitbrain.harness.shrink.real_nodes.workflow import shrink_to_scenario
@@ -27,9 +29,8 @@ from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.simulator import Status, run_search, save_shrunk_run
 from splitbrain.harness.shrink.summary import Summary
 from splitbrain.harness.store import RunDirectory, Say, claim_directory, create_run_directory
+from splitbrain.harness.stored_runs.artefact import Artefact
 from splitbrain.harness.systems import can_simulate
-from splitbrain.harness.test import Test
-from splitbrain.harness.validation import validate_test
 
 _ENVIRONMENTS = ("local", "docker")
 """Where splitbrain can start fresh clusters of any system."""

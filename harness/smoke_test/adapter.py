@@ -18,11 +18,11 @@ from splitbrain.harness.clients.wrapper import UserClient, is_timeout
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.real.tasks import run_in_thread
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.runtime import Connections
+from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.systems.base import NodeStatus, System, format_error_location
-from splitbrain.harness.timeouts import describe_setting
 
 PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError, KeyError, IndexError)
 

@@ -11,11 +11,11 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import count_overlaps, is_timeout_error
 from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.timeouts import describe_setting
 from splitbrain.harness.workloads import WORKLOADS
 
 _ROUNDS = 3

@@ -9,12 +9,12 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.clients.base import Client, Definite, Indefinite, Versioned
 from splitbrain.harness.clients.wrapper import UnrecordableResult
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
 from splitbrain.harness.smoke_test.errors import StepFailed
-from splitbrain.harness.test import Test
-from splitbrain.harness.timeouts import describe_setting
 
 _CALL_MARGIN_S = 2.0
 """How much longer than in a run a call may take, so that the `write` step can say how slow it is."""

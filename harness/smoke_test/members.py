@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from splitbrain.harness.cluster.membership import SingleMembers
 from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, short_repr
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
@@ -15,7 +16,6 @@ from splitbrain.harness.systems.support import (
     find_lacking,
     list_member_methods,
 )
-from splitbrain.harness.timeouts import describe_setting
 
 _POLL_S = 0.2
 _TRANSFER_S = 10.0

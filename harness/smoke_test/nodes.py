@@ -19,13 +19,13 @@ from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.environments.base import Capability, Deployment, Node
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.stray_data import StrayDataSearch
+from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, query_status, short_repr
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.commands import find_configured_paths
 from splitbrain.harness.systems.support import find_lacking
-from splitbrain.harness.timeouts import describe_setting
 
 T = TypeVar("T")
 

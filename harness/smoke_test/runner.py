@@ -16,10 +16,12 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Event
 from splitbrain.harness.clients.base import finish_clients
 from splitbrain.harness.clients.wrapper import BrokenClients
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.programs.escapes import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.generator import TimeLimit
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.smoke_test import clients, members, nodes
@@ -27,8 +29,6 @@ from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.test import Test
-from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.workloads import WORKLOADS
 
 

@@ -17,15 +17,15 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import msgspec
 
+from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.option import is_exploring
-from splitbrain.harness.options import OPTIONS
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord, MissingRecord, is_text, require_file
 from splitbrain.harness.store import is_link_name
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.stored_runs.verification import read_run_row
-from splitbrain.harness.untrusted import BadRecord, MissingRecord, is_text, require_file
 
 FILE = "catalogue.sqlite"
 SCHEMA = 2

@@ -11,12 +11,12 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness import untrusted
+from splitbrain.harness.definition.test import MAX_SEED
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import WORD, Count, Timestamp
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.legacy import is_legacy_record, upgrade_cell, upgrade_text
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.test import MAX_SEED
-from splitbrain.harness.untrusted import WORD, Count, Timestamp
 from splitbrain.harness.version import VERSION
 
 NameOrNone = Annotated[str, msgspec.Meta(pattern=rf"\A\Z|{WORD}")]

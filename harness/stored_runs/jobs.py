@@ -10,11 +10,18 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
-from splitbrain.harness import options
+from splitbrain.harness.definition import options
+from splitbrain.harness.definition.options import (
+    OPTIONAL_SETTINGS,
+    OPTIONS,
+    Settings,
+    declare,
+    format_value,
+    is_omitted,
+)
 from splitbrain.harness.nemesis.option import DEFAULT
-from splitbrain.harness.options import OPTIONAL_SETTINGS, OPTIONS, Settings, declare, format_value, is_omitted
-from splitbrain.harness.timeouts import Timeouts
-from splitbrain.harness.untrusted import Integer
+from splitbrain.harness.nodes.timeouts import Timeouts
+from splitbrain.harness.safety.untrusted import Integer
 
 
 class Cell(Settings, frozen=True, kw_only=True, order=True):

@@ -1,4 +1,4 @@
-"""Old and equivalent ways to write the options of a run, so that its records still describe the test that was run.
+"""Old ways to write the options of a run, so that its records still describe the test that was run.
 
 Version 0.1.0 had a single system, which its records do not name, and a single workload, which it called `register`. The
 current name of that workload is `cas-register`; the current `register` only reads and writes.
@@ -41,18 +41,3 @@ def is_legacy_plan(plan: Mapping[str, Any]) -> bool:
 def upgrade_plan(plan: Mapping[str, Any]) -> dict[str, Any]:
     """Return the plan without its `workload` axis, so that it selects the system's default workload."""
     return {**plan, "axes": {name: values for name, values in plan["axes"].items() if name != "workload"}}
-
-
-class Spellings(msgspec.Struct, frozen=True):
-    """Option values that are equivalent to those of a run.
-
-    Finding them requires importing the user's code. A gate never imports code that a record refers to, so the run
-    records them. Runs of earlier releases have none.
-
-    `systems` and `workloads` are the names of the classes that ran, where None stands for the system's default
-    workload. `default_tuning` lists the settings, such as `sync=yes`, that equal the system's defaults.
-    """
-
-    systems: tuple[str, ...] = ()
-    workloads: tuple[str | None, ...] = ()
-    default_tuning: tuple[str, ...] = ()

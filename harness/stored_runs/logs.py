@@ -19,10 +19,10 @@ from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BY
 from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.environments.sim.programs.output import read_printed_lines
 from splitbrain.harness.nodes.runtime import Origin
-from splitbrain.harness.run.monitors import read_samples
+from splitbrain.harness.safety.untrusted import Integer, node_files
 from splitbrain.harness.store import LOG_TIMES, PRINTED_LINES
 from splitbrain.harness.stored_runs.run import read_json
-from splitbrain.harness.untrusted import Integer, node_files
+from splitbrain.harness.stored_runs.samples import read_samples
 
 MAX_LINE_BYTES = 1000
 _MAX_LOGS_PER_NODE = 20

@@ -12,11 +12,11 @@ import msgspec
 from splitbrain.checkers.metrics import Statistics
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import Request
-from splitbrain.harness.options import OPTIONS
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.definition.options import OPTIONS
+from splitbrain.harness.definition.spellings import Spellings
+from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.safety.untrusted import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
 from splitbrain.harness.stored_runs.jobs import Cell
-from splitbrain.harness.stored_runs.legacy import Spellings
-from splitbrain.harness.untrusted import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
 
 
 class Outcome(StrEnum):

@@ -2,7 +2,7 @@
 
 This module tolerates missing and unknown fields in `results.json` and `test.json`, since the files outlive the code
 that wrote them. It treats the files as untrusted, since a store may come from anywhere. Replays need the exact test, so
-`replay.artefact` decodes the same files strictly.
+`stored_runs.artefact` decodes the same files strictly.
 """
 
 from __future__ import annotations
@@ -19,22 +19,23 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.models import TRANSACTION_MODELS
 from splitbrain.checkers.models.properties import WeakConsistency
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness import untrusted
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.cluster.ledger import Excuse
+from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
+from splitbrain.harness.definition.options import RANDOM_TUNING, Options, declare
+from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import OUT_OF_MEMORY
+from splitbrain.harness.failures.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.nodes.runtime import Origin
-from splitbrain.harness.options import RANDOM_TUNING, Options, declare
-from splitbrain.harness.replay.command import SENSITIVE_SETTINGS
-from splitbrain.harness.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord, Command, Count, Integer, Word
+from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
-from splitbrain.harness.stored_runs.legacy import CURRENT_WORKLOAD, LEGACY_WORKLOAD, Spellings, upgrade_text
+from splitbrain.harness.stored_runs.legacy import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.program import Program
-from splitbrain.harness.untrusted import BadRecord, Command, Count, Integer, Word
-from splitbrain.harness.variables import Occurrence
 
 T = TypeVar("T")
 

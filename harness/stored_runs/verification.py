@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.checks.exercised import rank_points
+from splitbrain.harness.safety.untrusted import BadRecord, MissingRecord
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, RESULTS
 from splitbrain.harness.stored_runs.files import Assignment, load_assignment, load_row
 from splitbrain.harness.stored_runs.jobs import Cell, parse_run_command
@@ -33,7 +34,6 @@ from splitbrain.harness.stored_runs.run import (
     read_test,
 )
 from splitbrain.harness.stored_runs.statistics import Facts, read_facts
-from splitbrain.harness.untrusted import BadRecord, MissingRecord
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.compose.names import join_compose_files, split_compose_files
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.registry import OpenRegistry
+from splitbrain.harness.registry import OpenRegistry, Registry
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.systems.names import join_compose_files, split_compose_files
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.base import System
@@ -40,6 +40,12 @@ def choose_system(system: str | None, compose: str | None) -> str | None:
     return compose or system
 
 
+_FILE_LOADERS: Registry[Callable[[str], type[System]]] = Registry(
+    {"compose": "splitbrain.harness.compose.system:load_system"}
+)
+"""Functions that build an adapter from a file that is not Python. Like adapters, they are imported on first use."""
+
+
 class _Systems(OpenRegistry["System"]):
     """Also finds the system that a Compose file describes. Like a Python file, that can run any code."""
 
@@ -49,9 +55,7 @@ class _Systems(OpenRegistry["System"]):
     def find(self, name: str) -> type[System]:
         if not is_compose_file(name):
             return super().find(name)
-        from splitbrain.harness.compose.system import load_system
-
-        return load_system(name)
+        return _FILE_LOADERS["compose"](name)
 
     def version_of(self, name: str) -> str:
         return "compose" if is_compose_file(name) else super().version_of(name)

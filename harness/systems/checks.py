@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.timeouts import require_seconds
+from splitbrain.harness.nodes.timeouts import require_seconds
+from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
     from splitbrain.checkers.history import History

@@ -13,8 +13,8 @@ from typing import Any
 
 from splitbrain.harness.agent.measurements import NO_ROLE
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation, to_argv
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
 
 Commands = Mapping[str, list[str]]

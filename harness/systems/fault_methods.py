@@ -14,9 +14,9 @@ import msgspec
 
 from splitbrain.harness.clients.threads import in_client_thread
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeControl, attach_control
 from splitbrain.harness.nodes.runtime import Connections, Node
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
 from splitbrain.harness.systems.faults import Fault, SkipFault, create_custom_faults
 

@@ -12,7 +12,7 @@ from types import UnionType
 from typing import TYPE_CHECKING, Any, Final
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.checks import Check, accepts_arguments, format_default_name
 
 if TYPE_CHECKING:

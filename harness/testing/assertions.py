@@ -13,7 +13,7 @@ from splitbrain.checkers.models import Model, claims_linearizability
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.svg.image import render_svg
 from splitbrain.checkers.violation import Violation
-from splitbrain.harness.escape import shell
+from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.testing.recorder import Recorder
 
 VIOLATION_ATTRIBUTE = "splitbrain_violation"

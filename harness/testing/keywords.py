@@ -9,15 +9,15 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.compose.names import join_compose_files
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import OPTIONS, Options
+from splitbrain.harness.definition.scenario_file import load_scenario
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
-from splitbrain.harness.options import OPTIONS, Options
-from splitbrain.harness.scenario_file import load_scenario
 from splitbrain.harness.systems import SYSTEMS, choose_system
-from splitbrain.harness.test import Test
+from splitbrain.harness.systems.names import join_compose_files
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
 """The defaults that differ from those of `splitbrain run`: a suite has many tests, so each must be fast."""

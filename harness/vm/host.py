@@ -16,25 +16,25 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import untrusted
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.outcome import Check
-from splitbrain.harness.definition import format_command
+from splitbrain.harness.definition.builder import format_command
+from splitbrain.harness.definition.profiles import POINT_PROFILES
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.explore.profiles import POINT_PROFILES
 from splitbrain.harness.nemesis.player import estimate_longest_round_s
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.run.environment import require_possible
 from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.runner import save_results
 from splitbrain.harness.run.wrapper import Inspected, Inspection, Wrapper
+from splitbrain.harness.safety import untrusted
 from splitbrain.harness.store import ARTEFACT, CLIENT_LOG, DEFINITION, RESULTS, RunDirectory, Say, save
 from splitbrain.harness.stored_runs.logs import list_logs
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.checks import sum_check_timeouts
-from splitbrain.harness.test import Test
 from splitbrain.harness.vm import machine, mailbox
 from splitbrain.harness.vm.contents import Contents
 from splitbrain.harness.vm.image import checksum, ensure_image

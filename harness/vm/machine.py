@@ -20,8 +20,8 @@ from splitbrain.harness.agent.deadline import Deadline, wait_for_data, watch_pro
 from splitbrain.harness.agent.processes.procfs import read_cpu_s
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.tether import kill_group, tether
+from splitbrain.harness.nodes.tether import kill_group, tether
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.vm import mailbox, tools
 
 CLOCK = "shift=0,sleep=off,align=off,rr=record,rrfile=/dev/null"

@@ -14,7 +14,7 @@ from typing import BinaryIO, Literal
 
 import msgspec
 
-from splitbrain.harness.test import Test
+from splitbrain.harness.definition.test import Test
 
 STOP_TIME, JOB, INSPECTION, ARCHIVE, SIZE = 0, 1 << 12, 60 << 20, 64 << 20, 1 << 30
 """Offsets in the mailbox. The archive brings the programs of an inspection, and then takes the guest's files."""

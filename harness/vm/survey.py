@@ -25,12 +25,13 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.deadline import scale_to_load
 from splitbrain.harness.agent.libfaketime import find_library
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.clock_modes import LIBFAKETIME
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.registry import OpenRegistry
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
@@ -39,7 +40,6 @@ from splitbrain.harness.systems.commands import (
     read_start_commands,
     read_upgraded_commands,
 )
-from splitbrain.harness.test import Test
 from splitbrain.harness.vm.contents import Contents, walk
 from splitbrain.harness.vm.imports import find_interpreter
 from splitbrain.harness.vm.tools import SYSTEM_PATH

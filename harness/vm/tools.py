@@ -16,7 +16,7 @@ from pathlib import Path
 
 from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import Say
 
 QEMU = "qemu-system-x86_64"

@@ -16,10 +16,10 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import Event, History, Key
 from splitbrain.checkers.result import Result
 from splitbrain.harness.clients.base import Client, Indefinite
-from splitbrain.harness.escape import short
 from splitbrain.harness.generator import Generator, Stagger, clients, operations
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.workloads.objects import ObjectWorkload
 from splitbrain.harness.workloads.pace import Pace
 

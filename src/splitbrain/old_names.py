@@ -23,6 +23,9 @@ _MOVED = {
     "splitbrain.harness.interpreter": "splitbrain.harness.generator.interpreter",
     # Users may have extended a built-in adapter, and imported what it does.
     "splitbrain.harness.environments.location": "splitbrain.harness.nodes.location",
+    "splitbrain.harness.escape": "splitbrain.harness.safety.escape",
+    "splitbrain.harness.seeds": "splitbrain.harness.systems.run_state",
+    "splitbrain.harness.timeouts": "splitbrain.harness.nodes.timeouts",
     "splitbrain.harness.systems.client": "splitbrain.harness.clients.base",
     **{
         f"splitbrain.harness.systems.{name}": f"splitbrain.harness.systems.builtin.{name}"

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import formats
+from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.cli import COMMANDS, call
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.local.environment import LocalEnvironment
@@ -22,7 +23,6 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.nemesis.targets import TARGET_DESCRIPTIONS
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.version import VERSION
 from support import ROOT
 from support.sweeps import sweep

@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.cli import call
+from splitbrain.harness.definition import profiles
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.sim.programs import support as simulator
-from splitbrain.harness.explore import profiles
 from splitbrain.harness.nemesis import FAULTS, fault_type
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
 from support import SUPPORT

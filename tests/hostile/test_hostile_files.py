@@ -22,16 +22,16 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness import undo_log
 from splitbrain.harness.campaign.directory import Definition
 from splitbrain.harness.campaign.gate.baseline import Baseline
 from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.cleanup import undo_log
 from splitbrain.harness.cli import call
-from splitbrain.harness.replay.artefact import Artefact
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.stored_runs.artefact import Artefact
 from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.test import Test
 from support import SUPPORT
 
 WORKER = SUPPORT / "hostile_worker.py"

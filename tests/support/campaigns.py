@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.checkers.metrics import Statistics
 from splitbrain.harness.campaign.gate.baseline import AcceptedFailure, Baseline
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row

@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from splitbrain.harness import cli
+from splitbrain.harness.cleanup.undo_log import FileUndoLog
 from splitbrain.harness.environments.base import FaultActions
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.nemesis.faults.process import ProcessInjection
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.run import session
-from splitbrain.harness.undo_log import FileUndoLog
 
 STEPS = ("before-entry", "after-entry", "after-apply", "after-evidence", "after-undo", "before-strike")
 

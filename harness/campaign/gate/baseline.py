@@ -8,15 +8,15 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import untrusted
+from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.signature import Signature, is_recovery_failure_of_crash
+from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord, Integer
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.jobs import Cell
-from splitbrain.harness.stored_runs.legacy import Spellings
 from splitbrain.harness.stored_runs.row import Row
-from splitbrain.harness.untrusted import BadRecord, Integer
 from splitbrain.harness.version import VERSION
 
 SCHEMA = 1

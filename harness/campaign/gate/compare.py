@@ -8,7 +8,7 @@ from statistics import median
 import msgspec
 
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
 

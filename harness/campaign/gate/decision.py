@@ -19,10 +19,10 @@ from splitbrain.harness.campaign.gate.legacy import count_required_faults
 from splitbrain.harness.campaign.plan.schema import Coverage, Gate
 from splitbrain.harness.campaign.plan.thresholds import Threshold, parse_threshold
 from splitbrain.harness.checks.exercised import FAULT, POINT, PROFILE, Request, is_rename_or_deletion
-from splitbrain.harness.escape import short
-from splitbrain.harness.explore.profiles import LOAD
-from splitbrain.harness.failure_rate import runs_needed, upper_bound
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.definition.profiles import LOAD
+from splitbrain.harness.failures.rate import runs_needed, upper_bound
+from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from splitbrain.harness.definition.profiles import LOAD, MIX
 from splitbrain.harness.environments import ENVIRONMENTS
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.explore.profiles import LOAD, MIX
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.option import DEFAULT, NONE, is_exploring, parse_nemesis
 from splitbrain.harness.nemesis.selection import missing_capabilities, select_layers

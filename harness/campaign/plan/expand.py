@@ -8,9 +8,9 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.campaign.plan.schema import NONE, OPTIONAL_AXES, Plan
+from splitbrain.harness.definition.options import OPTIONS, PLAN_KEYS
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.nemesis.option import is_exploring
-from splitbrain.harness.options import OPTIONS, PLAN_KEYS
 from splitbrain.harness.stored_runs.jobs import Cell, Job
 
 _SEED_BITS = 31

@@ -10,12 +10,12 @@ from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
-from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.plan.schema import Plan
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.systems import is_compose_file
-from splitbrain.harness.untrusted import BadRecord
 
 MAX_PLAN_BYTES = 1 << 20
 """The largest plan file."""

@@ -29,12 +29,7 @@ from pydantic import (
 from pydantic_core.core_schema import CoreSchema, no_info_after_validator_function
 
 from splitbrain.harness.campaign.plan.thresholds import parse_threshold
-from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
-from splitbrain.harness.environments.ssh.hosts import EXAMPLE
-from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
-from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, list_adapter_faults, parse_nemesis
-from splitbrain.harness.options import (
+from splitbrain.harness.definition.options import (
     MAX_SECONDS,
     MIXED_RATES,
     OPTIONS,
@@ -45,9 +40,14 @@ from splitbrain.harness.options import (
     join_alternatives,
     parse_number_or_word,
 )
+from splitbrain.harness.definition.test import MAX_OPERATIONS, MAX_SEED
+from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
+from splitbrain.harness.environments.ssh.hosts import EXAMPLE
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis.option import DEFAULT, is_exploring, list_adapter_faults, parse_nemesis
+from splitbrain.harness.nodes.timeouts import Timeouts
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.test import MAX_OPERATIONS, MAX_SEED
-from splitbrain.harness.timeouts import Timeouts
 
 NONE = "none"
 """The value of an axis, such as `mutant`, that leaves the option out."""

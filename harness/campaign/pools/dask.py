@@ -28,12 +28,12 @@ from splitbrain.harness.campaign.pools.local import ChildProcesses, RunLimits, T
 from splitbrain.harness.campaign.prune.retention import RESULT_FILES
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.explore.memory import merge_sweeps, read_sweeps
 from splitbrain.harness.explore.sweep import Sweep
 from splitbrain.harness.nemesis.option import is_exploring
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.run.violation_marker import CheckState
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import CHECK_STATE, Say, save
 from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import Outcome, Row

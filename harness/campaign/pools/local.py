@@ -26,6 +26,7 @@ import msgspec
 from splitbrain.harness.agent.deadline import Deadline, scale_to_load
 from splitbrain.harness.agent.processes.procfs import read_process_state
 from splitbrain.harness.campaign.pools.exits import RESULTS_LOST, ProcessExit, record_exit
+from splitbrain.harness.definition.options import to_arguments
 from splitbrain.harness.errors import (
     BAD_INPUT,
     HEAL_HINT,
@@ -35,7 +36,6 @@ from splitbrain.harness.errors import (
     Interrupted,
     is_out_of_memory,
 )
-from splitbrain.harness.options import to_arguments
 from splitbrain.harness.run import violation_marker
 from splitbrain.harness.store import HISTORY, RESULTS
 from splitbrain.harness.stored_runs.files import Assignment

@@ -16,9 +16,9 @@ import msgspec
 from splitbrain.harness.campaign.plan.schema import Keep
 from splitbrain.harness.campaign.prune import files
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.safety.untrusted import require_inside
 from splitbrain.harness.store import DEFINITION, REPORT, RESULTS, save
 from splitbrain.harness.stored_runs.row import Outcome, Row
-from splitbrain.harness.untrusted import require_inside
 
 _ROW_FILES = frozenset({"job.json", "row.json"})
 RESULT_FILES = _ROW_FILES | {DEFINITION, RESULTS, REPORT}

@@ -45,7 +45,7 @@ from splitbrain.harness.campaign.prune.files import (
 )
 from splitbrain.harness.campaign.prune.retention import list_surplus_files, reduce_run
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import DEFINITION, HISTORY, INTERRUPTED, LINKS, RESULTS, STAMP, Say, is_link_name
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.row import Outcome, Row

@@ -20,7 +20,7 @@ from splitbrain.checkers.models.properties import EVENTUAL, EVENTUAL_DATATYPES, 
 from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.check.result import FileResult, LinearizedOperation, ListedFailure, UnfinishedOperation
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import shell, short
+from splitbrain.harness.safety.escape import shell, short
 
 if TYPE_CHECKING:
     from splitbrain.harness.workloads.base import Workload

@@ -7,11 +7,11 @@ import msgspec
 
 from splitbrain.checkers.raft.check import TRACE
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness import untrusted
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.commands.console.output import Terminal, printable
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.safety import untrusted
 from splitbrain.harness.store import DEFINITION
 from splitbrain.harness.stored_runs.run import read_results
 

@@ -11,17 +11,17 @@ from splitbrain.checkers.formats import LoadedHistory
 from splitbrain.checkers.inference.ambiguity import NONE_COMPLETED
 from splitbrain.checkers.inference.check import ModelResult
 from splitbrain.checkers.models.properties import EVENTUAL, LINEARIZABLE, RELAXATIONS
-from splitbrain.harness import untrusted
 from splitbrain.harness.checks.history import require_result
 from splitbrain.harness.checks.outcome import crashed_check
 from splitbrain.harness.commands.check.flags import CheckOptions
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import DEFINITION
 from splitbrain.harness.stored_runs.run import read_isolation_level
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import format_error_location
-from splitbrain.harness.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
 

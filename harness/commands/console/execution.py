@@ -9,12 +9,12 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.commands.console.output import Terminal
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted
 from splitbrain.harness.report.text import render, render_screen, verdict_line
 from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.store import INTERRUPTED, RunDirectory
-from splitbrain.harness.test import Test
 
 
 def execute(test: Test, directory: RunDirectory, terminal: Terminal) -> Results:

@@ -1,4 +1,4 @@
-"""Command-line parameters made from the table of options (`harness.options`)."""
+"""Command-line parameters made from the table of options (`harness.definition.options`)."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Annotated, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from splitbrain.harness import options
 from splitbrain.harness.commands.console.parameters import Flag
-from splitbrain.harness.options import OPTIONS, join_alternatives
+from splitbrain.harness.definition import options
+from splitbrain.harness.definition.options import OPTIONS, join_alternatives
 
 _MAX_LISTED_CHOICES = 6
 """The help text lists an option's choices only if there are at most this many."""

@@ -19,8 +19,8 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import TYPE_CHECKING, TextIO
 
-from splitbrain.harness import escape
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.safety import escape
 
 if TYPE_CHECKING:
     from rich.console import Console

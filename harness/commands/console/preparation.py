@@ -8,11 +8,11 @@ import sys
 
 from click.exceptions import Abort, Exit
 
+from splitbrain.harness.cleanup.heal import heal
+from splitbrain.harness.cleanup.undo_log import state_directory
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import INTERRUPTED, InterruptedElsewhere
-from splitbrain.harness.heal import heal
-from splitbrain.harness.undo_log import state_directory
 
 
 def clean_up_dead_runs(terminal: Terminal) -> None:

@@ -9,8 +9,8 @@ from types import TracebackType
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn
 
-from splitbrain.harness import escape
 from splitbrain.harness.commands.console import output
+from splitbrain.harness.safety import escape
 from splitbrain.harness.stored_runs.row import FINISHED_OUTCOMES, Outcome, Row, count_outcomes
 
 _STATUS_INTERVAL_S = 10.0

@@ -9,7 +9,7 @@ Each resource is labelled with the harness process that created it.
 A process id is not enough: ids are reused, and restart after a boot and in each PID namespace, such as a container's.
 Together with the start time, the namespace and the boot id it is unique on its host. A process in another namespace is
 invisible from here and must not be treated as dead. Only its undo log shows that its run has ended, because a live run
-keeps the log locked (`harness.undo_log`).
+keeps the log locked (`harness.cleanup.undo_log`).
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ from splitbrain.harness.environments.base import (
     Programs,
     Shutdown,
 )
-from splitbrain.harness.environments.crashes import CrashRecorder, NodeState
+from splitbrain.harness.environments.crash_recorder import CrashRecorder, NodeState
 from splitbrain.harness.environments.log_times import LogTimes, list_other_logs, parse_times
 from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.layers import NodeLayers
@@ -55,7 +55,6 @@ from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
 from splitbrain.harness.nodes.location import (
     SHUTDOWN_TIMEOUT_S,
@@ -66,7 +65,8 @@ from splitbrain.harness.nodes.location import (
     next_member_name,
 )
 from splitbrain.harness.nodes.runtime import Connection
-from splitbrain.harness.seeds import create_random
+from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import LOG_TIMES, save
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
@@ -80,8 +80,8 @@ from splitbrain.harness.systems.commands import (
     read_upgraded_commands,
 )
 from splitbrain.harness.systems.fault_methods import FaultMethods
+from splitbrain.harness.systems.run_state import create_random
 from splitbrain.harness.systems.support import changes_singly
-from splitbrain.harness.timeouts import describe_setting
 
 CHAIN_PREFIX = "SB"
 """The prefix of all our iptables chains."""

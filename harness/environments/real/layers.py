@@ -23,7 +23,7 @@ from splitbrain.harness.environments.points import CrashPoints
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 _NOTHING_WRITTEN = "no node wrote anything under"
 _ERROR_LINES = 3

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import untrusted
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.untrusted import BadRecord
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord
 
 EXAMPLE = "n1=admin@10.0.0.1:22"
 

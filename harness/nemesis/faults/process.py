@@ -19,13 +19,13 @@ from splitbrain.harness.agent.measurements import PortUse
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation, Shutdown
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nemesis.fault import About, NodeFault, OutageFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_process_evidence
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.nemesis.units import time_ms
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
+from splitbrain.harness.safety.escape import short
 
 ROLE_PARAMETER: Mapping[str, str] = {"role": "router"}
 

@@ -11,16 +11,15 @@ import msgspec
 
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness import escape
 from splitbrain.harness.agent.disk_layer.operations import DURABLE
 from splitbrain.harness.checks.liveness import RECOVERY_HINT
-from splitbrain.harness.environments.crashes import Crash
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.crash_recorder import Crash
+from splitbrain.harness.failures.signature import signature_of
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.replay.excerpt import merge_timeline, select_excerpt
-from splitbrain.harness.replay.timeline import find_violation_period
 from splitbrain.harness.report.bug.reproducer import Read, Reproducer
 from splitbrain.harness.report.campaign.markdown import render_code_block
-from splitbrain.harness.report.crashes import (
+from splitbrain.harness.report.crash_text import (
     describe_crash,
     describe_limits,
     format_operation,
@@ -28,14 +27,15 @@ from splitbrain.harness.report.crashes import (
     list_causes,
 )
 from splitbrain.harness.report.text import meaning, omit_middle
-from splitbrain.harness.signature import signature_of
-from splitbrain.harness.stored_runs.crashes import locate_archive, read_crashes
+from splitbrain.harness.safety import escape
+from splitbrain.harness.safety.variables import Variables, read_occurrences
+from splitbrain.harness.stored_runs.crash_files import locate_archive, read_crashes
 from splitbrain.harness.stored_runs.logs import list_logs
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, load_results, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.program import describe_programs
-from splitbrain.harness.test import Test
-from splitbrain.harness.variables import Variables, read_occurrences
+from splitbrain.harness.timeline.build import find_violation_period
+from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
 from splitbrain.harness.workloads import WORKLOADS
 
 README, _TIMELINE = "README.md", "timeline.txt"

@@ -13,13 +13,13 @@ from pathlib import Path
 from string import Template
 from typing import NamedTuple
 
-from splitbrain.harness.environments.crashes import Crash
+from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.nodes.location import NodeLocation, to_argv
-from splitbrain.harness.stored_runs.crashes import locate_archive
+from splitbrain.harness.safety.variables import Variables, is_secret, select_from_shell
+from splitbrain.harness.stored_runs.crash_files import locate_archive
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import ask_adapter, read_start_commands, read_upgraded_commands
 from splitbrain.harness.systems.program import digest_files
-from splitbrain.harness.variables import Variables, is_secret, select_from_shell
 
 _SHELL_VARIABLES = ("PWD", "OLDPWD", "_")
 """These have other values when the commands run."""

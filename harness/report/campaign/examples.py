@@ -8,10 +8,10 @@ from pathlib import Path
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.failures import FailureGroup
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.shrink import render_shrunk_run
 from splitbrain.harness.report.text import timeline_lines
 from splitbrain.harness.shrink.summary import SHRUNK
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.run import read_results
 
 MAX_EXAMPLES = 5

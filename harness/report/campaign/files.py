@@ -10,7 +10,6 @@ from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.failures import ListedFailure, count_flaky
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import markdown as escape
 from splitbrain.harness.report.campaign.earlier import describe_first_bad_version, load_campaign_history
 from splitbrain.harness.report.campaign.markdown import (
     render_changes,
@@ -22,6 +21,7 @@ from splitbrain.harness.report.campaign.page import render_campaign_page
 from splitbrain.harness.report.campaign.text import describe_versions
 from splitbrain.harness.report.coverage import build_point_tables, describe_campaign_coverage, format_notes
 from splitbrain.harness.report.stored_runs import read_drawn_settings
+from splitbrain.harness.safety.escape import markdown as escape
 from splitbrain.harness.store import replace_file
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.row import Row, count_outcomes

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.decision import GateDecision
-from splitbrain.harness.escape import github, github_property
+from splitbrain.harness.safety.escape import github, github_property
 
 MAX_ANNOTATIONS = 10
 """GitHub shows at most ten errors per step."""

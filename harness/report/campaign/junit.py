@@ -13,8 +13,8 @@ from xml.etree import ElementTree
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.baseline import EMPTY_BASELINE, Baseline
 from splitbrain.harness.campaign.gate.decision import Finding, GateDecision
-from splitbrain.harness.escape import xml as _text
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.safety.escape import xml as _text
 from splitbrain.harness.stored_runs.row import Outcome, Row
 
 

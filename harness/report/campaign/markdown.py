@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from splitbrain.harness.campaign.gate.compare import CellSlowdown, Comparison
 from splitbrain.harness.campaign.gate.decision import GateDecision
 from splitbrain.harness.campaign.gate.failures import FailureGroup, ListedFailure, list_failures
-from splitbrain.harness.escape import markdown as escape
-from splitbrain.harness.escape import terminal
 from splitbrain.harness.report.campaign.text import describe_conditions, describe_tested, list_findings
+from splitbrain.harness.safety.escape import markdown as escape
+from splitbrain.harness.safety.escape import terminal
 
 
 def render_gate_report(

@@ -16,8 +16,7 @@ from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.gate.failures import ListedFailure, find_repeated_tests, list_failures
 from splitbrain.harness.campaign.summary import summarise
-from splitbrain.harness.escape import shell
-from splitbrain.harness.options import OPTIONS, format_value
+from splitbrain.harness.definition.options import OPTIONS, format_value
 from splitbrain.harness.report.campaign.earlier import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.campaign.text import (
     describe_conditions,
@@ -37,6 +36,7 @@ from splitbrain.harness.report.html import (
 )
 from splitbrain.harness.report.shrink import render_shrunk_run
 from splitbrain.harness.report.stored_runs import read_drawn_settings
+from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.shrink.summary import SHRUNK
 from splitbrain.harness.store import PAGE
 from splitbrain.harness.stored_runs.catalogue import CampaignCounts

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.campaign.gate.decision import GateDecision, join_truncated
 from splitbrain.harness.campaign.summary import RunSummary, Summary
-from splitbrain.harness.escape import short, terminal
 from splitbrain.harness.report.coverage import describe_campaign_coverage, format_lines
+from splitbrain.harness.safety.escape import short, terminal
 from splitbrain.harness.stored_runs.row import MAX_POINT_LENGTH, Row
 from splitbrain.harness.stored_runs.times import format_time
 

@@ -14,25 +14,25 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.outcome import LivenessViolation
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Recording, Step
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.escape import short
-from splitbrain.harness.replay import timeline
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.diagram.programs import choose_steps
 from splitbrain.harness.report.diagram.rows import Marker, build_rows
 from splitbrain.harness.report.diagram.schema import MAX_TEXT_LENGTH, Diagram, Repetition, Row
 from splitbrain.harness.report.diagram.states import compare_states
 from splitbrain.harness.run.launch import run_test
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import MAX_INTEGER
 from splitbrain.harness.store import HISTORY, RunDirectory
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, load_results, read_events
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import has_built_in_nodes
-from splitbrain.harness.test import Test
-from splitbrain.harness.untrusted import MAX_INTEGER
+from splitbrain.harness.timeline import build as timeline
 
 _REPETITION_PERIOD_NS = 3_000_000_000
 

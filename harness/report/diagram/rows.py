@@ -10,8 +10,8 @@ from itertools import groupby
 import msgspec
 
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Step
-from splitbrain.harness.escape import short
 from splitbrain.harness.report.diagram.schema import MAX_ROWS, MAX_TEXT_LENGTH, Arrow, ArrowKind, Row
+from splitbrain.harness.safety.escape import short
 
 _MAX_EQUAL_MESSAGES = 2
 """How many equal messages without an effect are drawn between two faults."""

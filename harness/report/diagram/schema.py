@@ -9,9 +9,9 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from splitbrain.harness import untrusted
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import Count, Seconds
 from splitbrain.harness.store import DIAGRAM
-from splitbrain.harness.untrusted import Count, Seconds
 
 MAX_ROWS = 700
 MAX_TEXT_LENGTH = 1000

@@ -15,8 +15,8 @@ from splitbrain.harness.environments.sim.raft.text import (
     describe_snapshot,
 )
 from splitbrain.harness.environments.sim.recording import NodeHistory
-from splitbrain.harness.escape import short
 from splitbrain.harness.report.diagram.schema import MAX_TEXT_LENGTH, Cell, StateTable
+from splitbrain.harness.safety.escape import short
 
 _MAX_KEYS = 8
 _MAX_SESSIONS = 40

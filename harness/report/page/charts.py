@@ -20,7 +20,7 @@ from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import format_argument, format_outcome
 from splitbrain.checkers.history.operation import Status
 from splitbrain.checkers.history.times import MIN_NANOSECOND_SPAN
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 Kind = tuple[str, Status]
 

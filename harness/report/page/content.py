@@ -26,13 +26,11 @@ from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.logs import find_cited_line
 from splitbrain.harness.clients.base import ANSWERS
-from splitbrain.harness.escape import shell, short
+from splitbrain.harness.definition.command_lines import bug_report_command, replay_command
+from splitbrain.harness.definition.options import describe_system
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
-from splitbrain.harness.options import describe_system
-from splitbrain.harness.replay.command import bug_report_command, replay_command
-from splitbrain.harness.replay.excerpt import select_excerpt
-from splitbrain.harness.replay.timeline import find_fatal_line_s, read_fault_rows, violation_s
 from splitbrain.harness.report.coverage import build_excuse_table, build_point_table, describe_coverage, format_notes
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.report.html import Table
@@ -74,10 +72,10 @@ from splitbrain.harness.report.page.recheck import (
 )
 from splitbrain.harness.report.page.timelines import build_node_timeline, read_node_timeline
 from splitbrain.harness.report.text import describe_subject, label_check, meaning
-from splitbrain.harness.run.monitors import StatusSample, read_samples
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.safety.escape import shell, short
+from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
-from splitbrain.harness.stored_runs.crashes import read_crashes
+from splitbrain.harness.stored_runs.crash_files import read_crashes
 from splitbrain.harness.stored_runs.files import load_row
 from splitbrain.harness.stored_runs.run import (
     SavedResults,
@@ -88,7 +86,9 @@ from splitbrain.harness.stored_runs.run import (
     read_results,
     read_test,
 )
-from splitbrain.harness.untrusted import BadRecord, node_files
+from splitbrain.harness.stored_runs.samples import StatusSample, read_samples
+from splitbrain.harness.timeline.build import find_fatal_line_s, read_fault_rows, violation_s
+from splitbrain.harness.timeline.excerpt import select_excerpt
 
 _MAX_FAILED_OPERATIONS = 5
 _MIN_OPERATIONS_FOR_STATISTICS = 100

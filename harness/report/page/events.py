@@ -6,15 +6,15 @@ import math
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.harness.environments.crashes import Crash
-from splitbrain.harness.escape import shell
-from splitbrain.harness.replay.excerpt import Excerpt
-from splitbrain.harness.replay.timeline import TimelineEntry
-from splitbrain.harness.report.crashes import describe_crash, describe_limits, format_operations
+from splitbrain.harness.environments.crash_recorder import Crash
+from splitbrain.harness.report.crash_text import describe_crash, describe_limits, format_operations
 from splitbrain.harness.report.html import escape_html
 from splitbrain.harness.report.page.document import encode_json
-from splitbrain.harness.stored_runs.crashes import locate_archive
+from splitbrain.harness.safety.escape import shell
+from splitbrain.harness.stored_runs.crash_files import locate_archive
 from splitbrain.harness.stored_runs.run import SavedResults
+from splitbrain.harness.timeline.build import TimelineEntry
+from splitbrain.harness.timeline.excerpt import Excerpt
 
 _TOOLS = (
     '<div class="tools"><label>Node <select id="event-node"><option value="">all</option>{}</select></label>'

@@ -14,9 +14,9 @@ from splitbrain.checkers.svg.cycle import render_cycle_svg
 from splitbrain.checkers.svg.timeline import STYLE, WIDTH, FaultSpan, draw_counterexample
 from splitbrain.checkers.violation import Counterexample, Precedence
 from splitbrain.harness.clients.base import ANSWERS
-from splitbrain.harness.escape import short
 from splitbrain.harness.report.html import escape_html
 from splitbrain.harness.report.page.charts import FaultPeriod, NodeTimeline, Period, TimeScale
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.stored_runs.run import SavedResults
 
 _MAX_FAULTS_SHOWN = 6

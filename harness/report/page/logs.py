@@ -8,8 +8,8 @@ from pathlib import Path
 
 from splitbrain.harness.checks.logs import CitedLine
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
+from splitbrain.harness.safety.untrusted import node_files
 from splitbrain.harness.stored_runs.logs import read_lines
-from splitbrain.harness.untrusted import node_files
 
 _MAX_LINES = 40
 _CONTEXT_LINES = 20

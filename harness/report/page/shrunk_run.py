@@ -15,15 +15,15 @@ from urllib.parse import quote
 
 import msgspec
 
-from splitbrain.harness.escape import short
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.diagram.schema import Arrow, Cell, Diagram, Row, StateTable, read_diagram
 from splitbrain.harness.report.html import ORIGINAL_LINK, escape_html, render_section, render_table
 from splitbrain.harness.report.shrink import render_comparison
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, Summary
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import ARTEFACT, PAGE, RESULTS
 from splitbrain.harness.stored_runs.run import read_json
-from splitbrain.harness.untrusted import BadRecord
 
 _LINE_PX = 18
 """The line height of `.events` in the style sheet."""

@@ -11,7 +11,7 @@ import msgspec
 
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.report.page.charts import ClockErrorPeriod, Leadership, NodeTimeline, Outage, Period, Point
-from splitbrain.harness.run.monitors import StatusSample
+from splitbrain.harness.stored_runs.samples import StatusSample
 
 VIRTUAL_CLOCK = "virtual"
 """The name of the simulator's clock in traces."""

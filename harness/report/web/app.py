@@ -37,10 +37,8 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response, Stream
 from starlette.routing import Route
 
 from splitbrain.checkers.history.operation import HistoryError
-from splitbrain.harness import untrusted
 from splitbrain.harness.campaign.directory import CampaignDirectory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import terminal
 from splitbrain.harness.report.campaign.earlier import load_campaign_history
 from splitbrain.harness.report.campaign.page import render_campaign_page
 from splitbrain.harness.report.html import ORIGINAL_LINK, read_asset
@@ -53,13 +51,15 @@ from splitbrain.harness.report.web.files import (
     resolve_path,
     stream_zip,
 )
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.escape import terminal
+from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import HISTORY, PAGE, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.catalogue import CampaignCounts, Filter
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome
 from splitbrain.harness.stored_runs.run import MAX_HISTORY_BYTES
 from splitbrain.harness.stored_runs.times import parse_time
 from splitbrain.harness.systems import SYSTEMS
-from splitbrain.harness.untrusted import BadRecord
 
 ALLOWED_HOSTS = ("127.0.0.1", "localhost")
 """The accepted values of the Host header. Rejecting all others prevents DNS rebinding."""

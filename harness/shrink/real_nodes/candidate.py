@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.harness.definition import node_names, with_scenario
+from splitbrain.harness.definition.builder import node_names, with_scenario
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.faults.data import DataFault
 from splitbrain.harness.nemesis.scenario import (
@@ -26,7 +27,6 @@ from splitbrain.harness.nemesis.scenario import (
     parse_scenario,
 )
 from splitbrain.harness.nemesis.targets import SOURCE
-from splitbrain.harness.test import Test
 
 SMALL_CLUSTER = 3
 """The smallest cluster that can elect a new leader."""

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow
@@ -17,7 +18,6 @@ from splitbrain.harness.nemesis.option import format_fault
 from splitbrain.harness.nemesis.scenario import split_rounds
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, Episode, PlannedFault
-from splitbrain.harness.test import Test
 
 Span = tuple[float, float]
 """A period in seconds since the start of the main phase."""

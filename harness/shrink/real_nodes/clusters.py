@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.definition.test import MAX_SEED, Test
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.replay.artefact import first_signature
 from splitbrain.harness.replay.recurrence import confidence_interval
 from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.run.node_files import remove_node_data
@@ -29,8 +30,7 @@ from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
 from splitbrain.harness.shrink.summary import Measurement
 from splitbrain.harness.store import RunDirectory, Say
-from splitbrain.harness.test import MAX_SEED, Test
-from splitbrain.harness.validation import validate_test
+from splitbrain.harness.stored_runs.artefact import first_signature
 from splitbrain.harness.workloads import WORKLOADS
 
 _MIN_TIMEOUT_S = 10.0

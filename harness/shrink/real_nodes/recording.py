@@ -12,6 +12,7 @@ from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.isolation import IsolationAnomaly
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.checks.history import check_history
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nemesis.explicit_schedule import Schedule
 from splitbrain.harness.nemesis.history import recorded_faults
@@ -20,7 +21,6 @@ from splitbrain.harness.shrink.attempt import Target, violation_ns
 from splitbrain.harness.shrink.real_nodes.causes import Recording, Span
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.run import read_events, read_results
-from splitbrain.harness.test import Test
 
 _MAX_KEYS = 500
 _MAX_VIOLATIONS = 20

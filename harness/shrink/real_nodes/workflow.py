@@ -12,10 +12,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.definition.command_lines import replay_command
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.replay.artefact import read_artefact
-from splitbrain.harness.replay.command import replay_command
 from splitbrain.harness.shrink.comparison import add_comparison
 from splitbrain.harness.shrink.original import RecordedFailure
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
@@ -32,7 +32,7 @@ from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, Scenario
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Size, Summary
 from splitbrain.harness.store import RunDirectory, Say, save
-from splitbrain.harness.test import Test
+from splitbrain.harness.stored_runs.artefact import read_artefact
 
 
 def shrink_to_scenario(

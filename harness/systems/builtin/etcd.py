@@ -18,14 +18,14 @@ from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Mismatch, Versioned
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.runtime import Connections
-from splitbrain.harness.seeds import create_random
+from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.etcd_watch import Entry, Stream, WatchOptions, select_directory
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.faults import Fault, SkipFault
 from splitbrain.harness.systems.program import InstalledSystem
-from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
+from splitbrain.harness.systems.run_state import create_random
 
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
 _FLAGS: Mapping[tuple[str, object], Sequence[str]] = {

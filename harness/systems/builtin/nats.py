@@ -25,10 +25,10 @@ from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import Definite, Mismatch
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.program import InstalledSystem
-from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 if TYPE_CHECKING:
     from nats.aio.client import Client as Connection

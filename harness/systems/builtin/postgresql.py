@@ -19,11 +19,11 @@ from msgspec import json
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Versioned
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.program import InstalledSystem
-from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
 _ISOLATION_LEVELS = {  # a snapshot of the primary has all that was committed, so the two upper levels respect real time

@@ -12,7 +12,7 @@ from typing import Final, get_args, get_type_hints
 import msgspec
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 from splitbrain.raft_impl.node import Tuning
 
 Settings = dict[str, int | str]

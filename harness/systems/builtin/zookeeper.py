@@ -19,11 +19,11 @@ from msgspec import json
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Definite, Mismatch, Versioned
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin.values import decode_stored
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import InstalledSystem
-from splitbrain.harness.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 
 _SRVR_SHARE = 0.2
 """The share of the status timeout that one `srvr` command gets, since a status call may query several servers."""

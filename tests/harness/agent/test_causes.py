@@ -6,8 +6,8 @@ import pytest
 
 from splitbrain.harness.agent.panics import add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
-from splitbrain.harness.checks.crashes import check_exits
-from splitbrain.harness.checks.exits import ExitPolicy
+from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.checks.node_exits import check_exits
 from splitbrain.harness.cluster.exits import Exit
 
 ABORT = -signal.SIGABRT

@@ -12,7 +12,7 @@ from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import Gate
 from splitbrain.harness.checks.exercised import PointRow, list_warnings
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import Rows, save_rows
 

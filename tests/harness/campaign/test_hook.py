@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.campaign import hook
 from splitbrain.harness.campaign.hook import FailureHook, build_environment
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
 
 LOST = Signature("linearizable", "no order explains it", "read after write")
 

@@ -16,12 +16,12 @@ from splitbrain.harness.checks.judge import count_operations, judge
 from splitbrain.harness.checks.liveness import unhealthy_violation
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.clients.base import Blocking
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition.builder import node_names
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.report.text import render, render_error_lines, verdict_line
 from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.test import Test
 
 
 def a_test(*nemesis):

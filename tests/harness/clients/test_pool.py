@@ -12,12 +12,12 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain import Definite, Indefinite, Mismatch, NodeLocation, System, Versioned
-from splitbrain.harness import client_probe
 from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.clients.pool import ClientPool
-from splitbrain.harness.definition import define, select_workload
+from splitbrain.harness.definition import client_probe
+from splitbrain.harness.definition.builder import define, select_workload
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.options import Options
 from splitbrain.harness.replay.trust import with_sensitive_settings
 from splitbrain.harness.systems.builtin.etcd import Etcd
 from splitbrain.harness.systems.support import find_client_command
@@ -174,7 +174,7 @@ def test_an_operation_that_the_client_does_not_offer_is_bad_input():
 def test_no_process_outlives_a_harness_that_is_killed(tmp_path):
     script = """
 import os, subprocess, sys
-from splitbrain.harness.tether import tether
+from splitbrain.harness.nodes.tether import tether
 command, options = tether(["sh", "-c", 'sh -c "echo; sleep 600; :" "$0" & wait', sys.argv[1]])
 subprocess.Popen(command, stdout=subprocess.PIPE, **options).stdout.readline()
 os.kill(os.getpid(), 9)

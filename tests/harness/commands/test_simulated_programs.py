@@ -20,13 +20,13 @@ from splitbrain.harness.campaign.prune.files import delete, list_run_files
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.environments.sim.programs.channel import read_process_state
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.replay.artefact import read_artefact
 from splitbrain.harness.run import launch
 from splitbrain.harness.shrink.attempt import try_candidate
 from splitbrain.harness.shrink.original import read_failure, to_original
 from splitbrain.harness.shrink.pool import WorkerPool
 from splitbrain.harness.shrink.search import ProgramSearch
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT

@@ -24,15 +24,15 @@ from splitbrain.harness.compose.images import _BuildPlan
 from splitbrain.harness.compose.project import Project
 from splitbrain.harness.compose.section import suggest_section
 from splitbrain.harness.compose.system import list_jobs
-from splitbrain.harness.definition import define, format_command
+from splitbrain.harness.definition.builder import define, format_command
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.options import Options
-from splitbrain.harness.replay.artefact import build_artefact
 from splitbrain.harness.replay.trust import with_code
 from splitbrain.harness.report.regression import render_live_test
 from splitbrain.harness.run.environment import require_possible
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.program import SystemVersion

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from splitbrain import simulate
+from splitbrain.harness.definition.profiles import RECOVERY, Situation
 from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.contexts import MAX_CONTEXTS
 from splitbrain.harness.explore.episodes import Episodes
-from splitbrain.harness.explore.profiles import RECOVERY, Situation
 from splitbrain.harness.explore.sweep import CRASHES, Failure, Sweep
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_schedule_problems
 from splitbrain.harness.nemesis.scenario import WaitForPoint, parse_scenario

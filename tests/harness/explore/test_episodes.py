@@ -7,9 +7,9 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from splitbrain import simulate
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition import profiles
+from splitbrain.harness.definition.builder import node_names
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.explore import profiles
 from splitbrain.harness.explore.episodes import Episodes
 from splitbrain.harness.explore.sweep import CRASHES, ERRORS, Aim
 from splitbrain.harness.nemesis.scenario import Start, find_role_problems, list_specs, parse_scenario

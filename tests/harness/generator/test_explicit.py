@@ -8,8 +8,8 @@ import pytest
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.replay.artefact import build_artefact, read_artefact
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.artefact import build_artefact, read_artefact
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case

@@ -8,7 +8,9 @@ import pytest
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.definition import node_names, with_schedule
+from splitbrain.harness.definition.builder import node_names, with_schedule
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator import AnyOf, Calls, Template, TimeLimit, clients, nemesis
@@ -24,8 +26,6 @@ from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.test import Test
-from splitbrain.harness.validation import validate_test
 
 S = 1_000_000_000
 

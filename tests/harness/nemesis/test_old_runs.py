@@ -19,8 +19,8 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
 from splitbrain.harness.nemesis.history import parse_outcome, recorded_faults
 from splitbrain.harness.nemesis.impact import fault_rows
-from splitbrain.harness.replay.artefact import read_artefact
 from splitbrain.harness.store import ARTEFACT, HISTORY, RESULTS
+from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.statistics import read_facts
 
 RUNS = sorted((Path(__file__).parent / "recorded_runs").iterdir())

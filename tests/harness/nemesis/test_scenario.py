@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.cli import call
+from splitbrain.harness.definition.scenario_file import format_scenario, load_scenario
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.scenario import Start, Stop, Wait, WaitForLog, parse_scenario
-from splitbrain.harness.scenario_file import format_scenario, load_scenario
 from splitbrain.harness.testing.keywords import define_case
 from support import ROOT
 

@@ -7,13 +7,13 @@ import pytest
 from splitbrain import System
 from splitbrain.harness.campaign.create import validate_cells
 from splitbrain.harness.campaign.gate.legacy import list_required_faults
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.option import DEFAULT, format_nemesis, parse_nemesis
 from splitbrain.harness.nemesis.selection import select_layers
-from splitbrain.harness.options import Options
 from splitbrain.harness.run.faults import select_run_faults
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.variables import Variables
+from splitbrain.harness.safety.variables import Variables
 from support import crashing_store
 from support.layers import require_layers
 from support.local_commands import run_command

@@ -9,8 +9,8 @@ from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.leadership import Leadership
-from splitbrain.harness.definition import define
-from splitbrain.harness.options import Options
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.run.coverage import add_coverage
 from splitbrain.harness.systems.base import System
 

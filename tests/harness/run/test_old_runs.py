@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.cli import call
-from splitbrain.harness.replay.artefact import read_artefact
+from splitbrain.harness.stored_runs.artefact import read_artefact
 
 RECORDED = Path(__file__).with_name("old_runs.tar.gz")
 """An invalid run in the simulator and one on real nodes, both of a Raft whose leader answers reads alone."""

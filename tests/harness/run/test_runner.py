@@ -11,7 +11,8 @@ from splitbrain.checkers.history import NEMESIS
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.agent.network.shaping import Traffic
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition.builder import node_names
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nemesis.option import parse_nemesis
@@ -19,7 +20,6 @@ from splitbrain.harness.nodes.runtime import ConnectFailed
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.test import Test
 from support.sweeps import sweep
 
 ALL = "partition,clock,kill,pause"

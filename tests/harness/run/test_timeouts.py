@@ -15,16 +15,17 @@ from splitbrain import System
 from splitbrain.harness.campaign.plan.expand import expand_cells
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition import format_command
+from splitbrain.harness.definition.builder import format_command
+from splitbrain.harness.definition.options import to_arguments
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.options import to_arguments
-from splitbrain.harness.replay.artefact import build_artefact, build_replay_test
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, Timeouts, read_timeouts
+from splitbrain.harness.replay.plan import build_replay_test
 from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.node_files import remove_node_data
+from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
-from splitbrain.harness.test import Test
 from splitbrain.harness.testing.keywords import define_case
-from splitbrain.harness.timeouts import DEFAULT_TIMEOUTS, Timeouts, read_timeouts
 from support.quirky_system import call_json, run_json, write_adapter
 
 

@@ -16,16 +16,16 @@ from msgspec.structs import replace
 
 from splitbrain import FaultWindow, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.replay.artefact import build_artefact
+from splitbrain.harness.definition.validation import validate_test
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
 from splitbrain.harness.shrink.real_nodes.causes import Recording, list_candidates
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.testing.keywords import define_case
-from splitbrain.harness.validation import validate_test
 from support import ROOT
 from support.local_commands import run_command
 from support.quirky_system import call_json, run_json, write_adapter

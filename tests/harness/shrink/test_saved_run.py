@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.shrink import write_shrunk_reports
-from splitbrain.harness.replay.artefact import read_artefact
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.page.content import build_report
 from splitbrain.harness.report.shrink import render_comparison, render_shrink_summary, render_shrunk_run
 from splitbrain.harness.shrink.comparison import add_comparison, count_counterexample
@@ -22,8 +22,8 @@ from splitbrain.harness.shrink.real_nodes.candidate import Candidate, Episode, P
 from splitbrain.harness.shrink.real_nodes.clusters import FreshClusters
 from splitbrain.harness.shrink.simulator import save_shrunk_run
 from splitbrain.harness.shrink.summary import SHRUNK, SUMMARY, SavedRun, Size, Summary
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.store import claim_directory
+from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 

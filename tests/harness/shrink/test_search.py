@@ -18,17 +18,17 @@ from msgspec.structs import replace
 
 from splitbrain import FaultWindow, ScheduledOperation, simulate
 from splitbrain.harness.cli import call
-from splitbrain.harness.replay.artefact import first_signature, read_artefact
-from splitbrain.harness.replay.timeline import timeline
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.attempt import Target, try_candidate
 from splitbrain.harness.shrink.original import read_failure, to_original
 from splitbrain.harness.shrink.pool import WorkerPool
 from splitbrain.harness.shrink.search import SimulatorSearch
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.artefact import first_signature, read_artefact
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.validation import validate_test
+from splitbrain.harness.timeline.build import timeline
 from support import ROOT
 
 MS = 1_000_000

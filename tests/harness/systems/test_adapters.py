@@ -14,10 +14,10 @@ import pytest
 
 from splitbrain.harness.campaign.find import list_campaigns
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition import define, format_command, with_schedule
+from splitbrain.harness.definition.builder import define, format_command, with_schedule
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.options import Options
 from splitbrain.harness.systems import SYSTEMS
 from support import ROOT
 from support.preloaded import run_forked

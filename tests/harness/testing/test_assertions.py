@@ -10,7 +10,7 @@ from hypothesis import find as find_example
 
 from splitbrain.checkers import History, HistoryError, Operation, Verdict, check, models
 from splitbrain.checkers.result import Result
-from splitbrain.harness.definition import format_command
+from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import find_schedule_problems

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.definition import define
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.options import Options
 from splitbrain.harness.vm import mailbox
 from splitbrain.harness.vm.contents import Contents, walk
 from splitbrain.harness.vm.host import describe_missing_files

@@ -3,10 +3,11 @@
 import pytest
 
 from splitbrain.harness import cli
-from splitbrain.harness.definition import define
-from splitbrain.harness.options import Options
-from splitbrain.harness.replay.artefact import build_artefact, build_replay_test
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.replay.plan import build_replay_test
 from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.artefact import build_artefact
 
 
 def test_only_the_seed_varies_between_attempts():

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from splitbrain import Event, System
-from splitbrain.harness.definition import select_workload
+from splitbrain.harness.definition.builder import select_workload
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.workloads.watch import Watch
 from support import ROOT

@@ -24,9 +24,10 @@ from splitbrain.harness.environments.real import network
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import BOOT_NS, FIRST_VIRTUAL_FD
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation, attach_runner
 from splitbrain.harness.nodes.runtime import Connection, Connections
+from splitbrain.harness.nodes.timeouts import Timeouts, read_timeouts
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import (
@@ -37,7 +38,6 @@ from splitbrain.harness.systems.commands import (
     read_upgraded_commands,
 )
 from splitbrain.harness.systems.fault_methods import FaultMethods
-from splitbrain.harness.timeouts import Timeouts, read_timeouts
 
 SYSTEM, ENVIRONMENT = "system", "environment"
 """The persistent ids under which calls refer to this process's own adapter and connections."""

@@ -30,7 +30,7 @@ from splitbrain.harness.environments.base import (
     Shutdown,
 )
 from splitbrain.harness.environments.clock_modes import NO_CLOCK_READ
-from splitbrain.harness.environments.crashes import CrashRecorder, NodeState
+from splitbrain.harness.environments.crash_recorder import CrashRecorder, NodeState
 from splitbrain.harness.environments.real.runtime import boot_id
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.programs import support
@@ -49,10 +49,10 @@ from splitbrain.harness.environments.temporary import MEMORY_DIRECTORY, ScratchD
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, next_member_name
 from splitbrain.harness.nodes.runtime import Connection, Connections, Origin
+from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import Commands, defines_upgrade_command, format_commands
-from splitbrain.harness.timeouts import read_timeouts
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")

@@ -10,7 +10,7 @@ from typing import Final
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 Stack = Iterable[tuple[str, int]]
 """The files and lines of a Python stack, innermost first."""

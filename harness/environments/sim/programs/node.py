@@ -22,10 +22,10 @@ from splitbrain.harness.environments.sim.programs.host import Host
 from splitbrain.harness.environments.sim.programs.launch import Launch
 from splitbrain.harness.environments.sim.programs.process import Program
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.escape import short
 from splitbrain.harness.nodes.location import NodeLocation, describe_failure, describe_status
+from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.commands import Commands
-from splitbrain.harness.timeouts import describe_setting
 
 
 class ProgramNode:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import untrusted
-from splitbrain.harness.untrusted import BadRecord, Count
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord, Count
 
 MAX_LINE_LENGTH = 1000
 _MAX_FILE_BYTES = 128 << 20

@@ -23,7 +23,7 @@ from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.network import SimNetwork
 from splitbrain.harness.environments.sim.programs.transport import Transport, _End, _Kind, _Segment
 from splitbrain.harness.environments.sim.recording import CLIENTS, Message, Recording, Step, StepKind
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 
 _MAX_PRINTED_LINES: Final = 20
 """How many lines of one step are kept."""

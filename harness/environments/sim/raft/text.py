@@ -8,7 +8,7 @@ from itertools import groupby
 import msgspec
 
 from splitbrain.harness.environments.sim.raft.state import NodeState
-from splitbrain.harness.escape import short
+from splitbrain.harness.safety.escape import short
 from splitbrain.raft_impl import types
 from splitbrain.raft_impl.codec import CONFIGURATION_MARK, decode_command, decode_configuration
 from splitbrain.raft_impl.trace import TraceRecord

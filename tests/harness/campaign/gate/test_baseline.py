@@ -11,8 +11,8 @@ from splitbrain.harness.campaign.gate import baseline
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.decision import evaluate_gate
 from splitbrain.harness.campaign.plan.schema import Gate
-from splitbrain.harness.signature import Signature
-from splitbrain.harness.stored_runs.legacy import Spellings
+from splitbrain.harness.definition.spellings import Spellings
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.testing.keywords import define_case
 from support.campaigns import CELL, STALE, accepting, summary

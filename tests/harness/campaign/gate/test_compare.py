@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.failures import count_flaky, find_failure_versions
-from splitbrain.harness.signature import Signature
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import CELL, STALE, figures
 

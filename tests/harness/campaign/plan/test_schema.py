@@ -16,13 +16,13 @@ from splitbrain.harness.campaign.gate.legacy import list_required_faults
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_jobs, expand_seeds, select_shard
 from splitbrain.harness.campaign.plan.load import load_plan, parse_seeds
 from splitbrain.harness.campaign.plan.schema import Plan
-from splitbrain.harness.definition import format_command, node_names
+from splitbrain.harness.definition.builder import format_command, node_names
+from splitbrain.harness.definition.options import to_arguments
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import parse_nemesis
-from splitbrain.harness.options import to_arguments
 from splitbrain.harness.stored_runs.jobs import Cell, parse_run_command
-from splitbrain.harness.test import Test
 from support import ROOT
 
 

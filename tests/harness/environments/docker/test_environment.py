@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.docker import environment as docker_environment
@@ -27,7 +28,6 @@ from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from support.leftovers import engine_client, things_labelled
 from support.waiting import eventually
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition.builder import node_names
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.option import parse_nemesis
-from splitbrain.harness.test import Test
 
 
 def a_test(nemesis: str, rate: float = 200, time_limit_s: float = 40) -> Test:

@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.cleanup.heal import heal
+from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.environments.real.environment import AgentEnvironment
 from splitbrain.harness.environments.ssh import environment as ssh
@@ -22,10 +24,8 @@ from splitbrain.harness.environments.ssh.environment import SshEnvironment
 from splitbrain.harness.environments.ssh.hosts import parse_ssh_hosts
 from splitbrain.harness.environments.ssh.login import SshAccess
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.heal import heal
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.undo_log import FileUndoLog, RunEntry
 from support.sshd import DEADLINE_S, Machine
 from support.waiting import eventually
 

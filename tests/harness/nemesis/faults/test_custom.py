@@ -10,17 +10,17 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from splitbrain import Check, Fault, FaultWindow, System
-from splitbrain.harness.definition import define, with_schedule
+from splitbrain.harness.definition.builder import define, with_schedule
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec, format_nemesis, list_adapter_faults, parse_nemesis
 from splitbrain.harness.nemesis.selection import select_possible_faults
-from splitbrain.harness.options import Options
+from splitbrain.harness.safety.untrusted import decode
 from splitbrain.harness.shrink.original import _drop_triggers
 from splitbrain.harness.systems.fault_methods import _convert_to_json
-from splitbrain.harness.untrusted import decode
-from splitbrain.harness.validation import validate_test
 from support import SUPPORT
 
 ADAPTER = f"{SUPPORT / 'failpoint_store.py'}:FailpointStore"

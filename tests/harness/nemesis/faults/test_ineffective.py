@@ -11,14 +11,14 @@ from msgspec.structs import asdict
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.processes.pid_file import Process
-from splitbrain.harness.definition import node_names
+from splitbrain.harness.definition.builder import node_names
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.test import Test
 from support.sweeps import sweep
 
 NODES = node_names(3)

@@ -10,6 +10,7 @@ import pytest
 from splitbrain import simulate
 from splitbrain.checkers.raft.check import check_invariants
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.cleanup.undo_log import NullUndoLog
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import EnvironmentFailure
@@ -18,7 +19,6 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.history import Begun, Continued, Ended, Skipped, is_proved
 from splitbrain.harness.nodes.location import member_node, next_member_name
 from splitbrain.harness.systems.builtin.raft import Raft
-from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import names, requested
 
 MEMBERSHIP = FAULTS["membership"]
@@ -169,8 +169,8 @@ def test_a_restarted_node_is_back_within_an_instant_and_can_be_hit_by_others(sim
 
 @pytest.mark.integration
 def test_a_run_with_restarts_ends_with_one_of_all_nodes_before_the_last_reads(tmp_path):
-    from splitbrain.harness.definition import define
-    from splitbrain.harness.options import Options
+    from splitbrain.harness.definition.builder import define
+    from splitbrain.harness.definition.options import Options
     from splitbrain.harness.run.runner import run
     from splitbrain.harness.store import create_run_directory
 

@@ -12,20 +12,20 @@ from hypothesis import strategies as st
 
 from splitbrain import NodeStatus, System, simulate
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
-from splitbrain.harness.definition import define, with_schedule
+from splitbrain.harness.definition.builder import define, with_schedule
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.base import Capability, NodeObservation
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.faults.data import WipeFault
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.targets import MINORITY_TARGETS, ClusterView
-from splitbrain.harness.options import Options
 from splitbrain.harness.systems.builtin.etcd import Etcd
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.systems.support import changes_singly, find_lacking
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.validation import validate_test
 from support import SUPPORT, paxos
 from support.local_commands import run_command
 from support.sweeps import pairs, sweep

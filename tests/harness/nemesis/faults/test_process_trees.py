@@ -10,13 +10,13 @@ import pytest
 
 from splitbrain import System
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.builtin.redis import RedisClient
-from splitbrain.harness.test import Test
 
 SERVER = """
 import json, os, sys

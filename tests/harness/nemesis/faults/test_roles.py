@@ -10,6 +10,7 @@ import pytest
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
@@ -19,7 +20,6 @@ from splitbrain.harness.nemesis.option import parse_nemesis
 from splitbrain.harness.run.runner import run
 from splitbrain.harness.store import create_run_directory
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.test import Test
 from support.leftovers import on_engine
 from support.versioned_server import Sharded, WithRoles
 

@@ -13,6 +13,7 @@ import pytest
 
 from splitbrain import System
 from splitbrain.harness.agent.network.addresses import Addresses
+from splitbrain.harness.cleanup.undo_log import NullUndoLog
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.local.environment import LocalEnvironment
@@ -21,7 +22,6 @@ from splitbrain.harness.nemesis.controller import FaultController
 from splitbrain.harness.nemesis.faults.partition import PartitionFault
 from splitbrain.harness.nemesis.history import Begun
 from splitbrain.harness.nemesis.targets import ClusterView, NoTargetError
-from splitbrain.harness.undo_log import NullUndoLog
 from support.synthetic_clusters import FIVE, calm, injection
 
 DEADLINE_NS = 60 * 10**9

@@ -14,10 +14,10 @@ from splitbrain.harness.campaign.gate.failures import count_flaky
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import Gate
 from splitbrain.harness.campaign.summary import summarise
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.campaign import files, github, markdown, text
 from splitbrain.harness.report.campaign.earlier import CampaignHistory, describe_first_bad_version
 from splitbrain.harness.report.campaign.page import render_campaign_page
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 from support.campaigns import BROKEN_TWICE, STALE, accepting
 

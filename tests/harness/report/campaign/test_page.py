@@ -13,9 +13,9 @@ from splitbrain.harness.campaign.audit import Audit
 from splitbrain.harness.campaign.directory import CampaignDirectory, Definition
 from splitbrain.harness.campaign.gate.decision import PlannedRuns
 from splitbrain.harness.campaign.plan.load import load_plan
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.campaign.earlier import CampaignHistory
 from splitbrain.harness.report.campaign.page import render_campaign_page
-from splitbrain.harness.signature import Signature
 from splitbrain.harness.stored_runs.catalogue import CampaignCounts
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row

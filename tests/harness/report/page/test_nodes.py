@@ -16,9 +16,9 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
 from splitbrain.harness.nemesis.impact import FaultRow
-from splitbrain.harness.replay.excerpt import merge_timeline
 from splitbrain.harness.report.page.charts import Leadership, Outage, Period
 from splitbrain.harness.report.page.content import build_report
+from splitbrain.harness.timeline.excerpt import merge_timeline
 from support.browser_page import Opened
 
 SECOND = 10**9

@@ -14,7 +14,6 @@ import pytest
 from splitbrain.harness.campaign.prune.files import append_directory_if_emptied, list_run_files
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.shrink import write_shrunk_reports
-from splitbrain.harness.replay.artefact import read_artefact
 from splitbrain.harness.report.diagram.schema import MAX_ROWS, read_diagram
 from splitbrain.harness.report.page.content import build_report
 from splitbrain.harness.run.launch import run_test
@@ -22,6 +21,7 @@ from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.simulator import save_shrunk_run
 from splitbrain.harness.shrink.summary import Size, Summary
 from splitbrain.harness.store import DIAGRAM, claim_directory
+from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case

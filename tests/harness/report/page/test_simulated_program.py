@@ -13,13 +13,13 @@ from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.environments.sim.programs.host import HostClock
 from splitbrain.harness.environments.sim.programs.output import PrintedLine, read_printed_lines, write_printed_lines
-from splitbrain.harness.replay.timeline import shorten, timeline
 from splitbrain.harness.report.diagram.build import build_diagram
 from splitbrain.harness.report.page.content import build_report
-from splitbrain.harness.stored_runs.crashes import read_crashes
+from splitbrain.harness.stored_runs.crash_files import read_crashes
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
+from splitbrain.harness.timeline.build import shorten, timeline
 from support import SUPPORT
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(bool(support.why_unavailable()), reason="no simulator")]

@@ -1,0 +1,144 @@
+"""Decide which exits of nodes fail a run, and report all of them with the last lines of their logs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit
+from splitbrain.harness.checks.liveness import crash_violation, format_exception_suffix
+from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.ledger import EXITS, Excuse
+from splitbrain.harness.failures.signature import format_crash_rule, format_panic_rule
+from splitbrain.harness.safety.escape import short
+
+_MAX_LINE_LENGTH = 500
+_LINES_BEFORE_CAUSE = 2
+_MAX_QUOTED_LINES = 10
+_MAX_QUOTED_EXITS = 5
+
+
+class ExitRow(msgspec.Struct, frozen=True, kw_only=True):
+    """An exit that no fault explains, as stored in `results.json`. `time` is in seconds since the start of the run.
+
+    `status` is 128 plus the signal's number if a signal ended the process. `cause` is the line that explains the exit.
+    """
+
+    node: str
+    role: str | None = None
+    time: float
+    status: int
+    signal: str | None = None
+    is_failure: bool
+    last_lines: Sequence[str] = ()
+    cause: str | None = None
+
+
+def exit_rows(exits: Sequence[Exit], policy: ExitPolicy) -> list[ExitRow]:
+    """Return a row for each exit."""
+    return [
+        ExitRow(
+            node=node_exit.node,
+            role=node_exit.ending.role,
+            time=node_exit.latest_ns / 1e9,
+            status=node_exit.ending.code,
+            signal=node_exit.ending.signal or node_exit.crash_signal,
+            is_failure=policy.is_failure(node_exit),
+            last_lines=[short(line, _MAX_LINE_LENGTH) for line in node_exit.last_lines],
+            cause=node_exit.cause and short(node_exit.cause, _MAX_LINE_LENGTH),
+        )
+        for node_exit in exits
+    ]
+
+
+def check_exits(
+    exits: Sequence[Exit],
+    policy: ExitPolicy,
+    fatal_patterns: Sequence[str] = (),
+    excuses: Sequence[Excuse] = (),
+) -> Check:
+    """Check that no node crashed, given the exits that no fault explains. The detail quotes their logs.
+
+    If every exit is a failure, one with an outside cause makes the verdict unknown. So does a crash with an
+    uncertain excuse.
+    """
+    detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), fatal_patterns)
+    failures = [node_exit for node_exit in exits if policy.is_failure(node_exit)]
+    doubts = [(crash, excuse) for crash in failures if (excuse := excuse_exit(crash, excuses, is_certain=False))]
+    crashes = [
+        _build_crash_failure(node_exit, fatal_patterns)
+        if policy.is_fatal(node_exit)
+        else Failure(str(node_exit), "", crash_violation(node_exit))
+        for node_exit in failures
+        if all(node_exit is not crash for crash, _ in doubts)
+    ]
+    if crashes:
+        return msgspec.structs.replace(failed_check(crashes), detail=detail)
+    for crash, excuse in doubts:
+        return Check(Verdict.UNKNOWN, f"{_describe_exit(crash)}, but {excuse.reason}", detail)
+    if external := policy.find_external(exits):
+        return Check(Verdict.UNKNOWN, str(external[0]), detail)
+    if not exits:
+        is_excused = any(EXITS in excuse.used_by for excuse in excuses)
+        return Check(Verdict.VALID, "no node crashed" + (", except where a fault explains it" if is_excused else ""))
+    more = f" (and {len(exits) - 1} more)" if len(exits) > 1 else ""
+    why = "the adapter expects that" if policy.is_expected(exits[0]) else "that matters only if recovery fails"
+    return Check(Verdict.VALID, f"{_describe_exit(exits[0])}{more}; {why}", detail)
+
+
+def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
+    """Return the failure for a crash signal or a panic. Log lines vary too much to be part of its signature."""
+    cause, rule = _choose_cause(crash, patterns), format_crash_rule(str(crash.crash_signal))
+    if (panic := crash.ending.panic) is not None:
+        cause = panic.message
+        exception = format_exception_suffix(panic.message) if panic.kind.endswith("exception") else ""
+        rule = format_panic_rule(crash.ending.code, panic.kind) + exception
+    output = f": {short(cause, _MAX_LINE_LENGTH)}" if cause else "; it printed nothing"
+    violation = DescribedViolation(rule, crash.ending.role or "", time_ns=crash.latest_ns)
+    return Failure(f"{_describe_exit(crash)}{output}", "", violation)
+
+
+def _describe_exit(node_exit: Exit) -> str:
+    """Return which process exited, how and when."""
+    ending = node_exit.ending
+    who = node_exit.node if node_exit.ending.role is None else f"{node_exit.node} ({node_exit.ending.role})"
+    if node_exit.crash_signal is not None:
+        how = f"crashed with {node_exit.crash_signal} (status {ending.code})"
+    elif ending.panic is not None:
+        how = f"crashed with {ending.panic.kind} (status {ending.code})"
+    elif ending.is_out_of_memory:
+        how = f"ran out of memory (status {ending.code})"
+    elif ending.signal is not None:
+        how = f"was ended by {ending.signal} (status {ending.code})"
+    else:
+        how = f"exited with status {ending.code}"
+    return f"{who} {how} at about {node_exit.latest_ns / 1e9:.1f} s"
+
+
+def _choose_cause(node_exit: Exit, fatal_patterns: Sequence[str]) -> str | None:
+    """Return the line that explains the exit. The adapter knows best which lines are fatal."""
+    matches = (line for pattern in fatal_patterns for line in node_exit.last_lines if re.search(pattern, line))
+    return next(matches, node_exit.cause)
+
+
+def _quote_logs(exits: Sequence[Exit], patterns: Sequence[str]) -> str:
+    """Return the first few exits, each with the end of its log, or the part of that around the likely cause."""
+    text = []
+    for node_exit in exits[:_MAX_QUOTED_EXITS]:
+        if lines := node_exit.ending.last_lines:
+            cause = _choose_cause(node_exit, patterns) or ""
+            index = next((index for index in reversed(range(len(lines))) if cause.startswith(lines[index][:100])), None)
+            start = max(len(lines) - _MAX_QUOTED_LINES, 0)
+            start = start if index is None else max(min(index - _LINES_BEFORE_CAUSE, start), 0)
+            end = start + _MAX_QUOTED_LINES
+            text.append(f"{_describe_exit(node_exit)}; the end of its log:")
+            text += [f"    {short(cause, _MAX_LINE_LENGTH)}", "    ..."] if index is None else []
+            text += [f"    {short(line, _MAX_LINE_LENGTH)}" for line in lines[start:end]]
+            text += [f"    ... {len(lines) - end} more lines in results.json"] if end < len(lines) else []
+    if text and len(exits) > _MAX_QUOTED_EXITS:
+        text.append(f"{len(exits) - _MAX_QUOTED_EXITS} more exits are listed in results.json")
+    return "\n".join(text)

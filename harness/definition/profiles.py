@@ -1,0 +1,148 @@
+"""The profiles of `--nemesis explore`. An even mix of faults hardly ever creates the conditions that a bug needs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from splitbrain.harness.nemesis.option import Exploration
+from splitbrain.harness.safety.escape import short
+
+LOAD, ELECTIONS, POWER, NESTED, MIX = "load", "elections", "power", "nested", "mix"
+POINTS: Final = "points"
+SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY = POINT_PROFILES = tuple(
+    f"{POINTS}-{activity}" for activity in ("service", "recovery", "first-start", "errors", "rejoin", "majority")
+)
+
+PROFILES: Final = {
+    SERVICE: "crashes at file operations during normal service",
+    POWER: "all nodes lose power, again and again",
+    RECOVERY: "crashes at file operations during recovery",
+    FIRST_START: "crashes during and just after the first start",
+    ERRORS: "I/O errors at file operations during normal service",
+    ELECTIONS: "leaders are cut off or stopped until another node leads",
+    REJOIN: "crashes at file operations of a node that rejoins",
+    MAJORITY: "crashes at file operations during a change of majority",
+    NESTED: "one node is held while another crashes",
+    LOAD: "no faults and a heavy load",
+    MIX: "random faults of all kinds",
+}
+"""Consecutive seeds take these in turn, without those that are not possible. Those that find most come first."""
+
+SHORT_PROFILES: Final = (LOAD, MIX)
+"""These find little. On real nodes they get half of the time limit, unless the user names them."""
+MIN_SHORT_TIME_LIMIT_S: Final = 10.0
+
+HOLDING_FAULTS: Final = ("partition", "pause")
+CRASHING_FAULTS: Final = ("kill", "restart")
+DATA_FAULTS: Final = ("wipe", "damage")
+
+LOAD_CLIENTS: Final = 20
+LOAD_OPERATIONS: Final = 100_000
+"""So many operations of any built-in workload can be checked in seconds."""
+SIMULATED_LOAD_OPERATIONS: Final = 10_000
+"""Simulated operations take far longer than the virtual time that they cover."""
+
+NESTED_CLIENTS: Final = (0, 20, 20, 40)
+"""One is drawn as the minimum. With few clients, hardly any request is in progress at the moment of a crash."""
+NESTED_OPERATION_TIMEOUT_S: Final = 10.0
+"""Longer than a node is usually held, so that a client's own retry can reach another node."""
+
+STRESS_SHARE: Final = 0.75
+"""The share of runs without crash points that have stress settings. The others test the defaults."""
+
+_MIN_NODES_FOR_FAILOVER = 3
+
+_PARTS: Final = {
+    **{fault: {"kill"} for fault in ("restart", "disk", "shutdown", *DATA_FAULTS)},
+    "events": {"kill", "disk", "packets", *HOLDING_FAULTS},
+}
+"""The faults that consist of others. For example, a power failure is also a kill."""
+
+
+class Situation(Struct, frozen=True):
+    """What a run has to work with. `no_points` says why there are no crash points, if there are none."""
+
+    nodes: Sequence[str]
+    has_leader: bool
+    has_failover: bool
+    faults: Collection[str]
+    no_points: str | None = None
+
+    @property
+    def can_fail_over(self) -> bool:
+        return self.has_failover and len(self.nodes) >= _MIN_NODES_FOR_FAILOVER
+
+    def select(self, *names: str) -> list[str]:
+        """Return those of the faults that are possible."""
+        return [name for name in names if name in self.faults]
+
+
+def find_obstacle(profile: str, situation: Situation) -> str | None:
+    """Return why the profile is not possible, or None if it is."""
+    if profile in POINT_PROFILES and situation.no_points:
+        return situation.no_points
+    if profile in (NESTED, REJOIN) and len(situation.nodes) == 1:
+        return "it needs more than one node"
+    if profile in (ELECTIONS, MAJORITY) and not situation.can_fail_over:
+        return "it needs three nodes" if situation.has_failover else "the system has no failover"
+    for alternatives in list_needs(profile):
+        if not situation.select(*alternatives):
+            return f"it needs the fault {' or '.join(alternatives)}"
+    return "every fault is excluded" if profile == MIX and not situation.faults else None
+
+
+def describe_impossible(names: Sequence[str], situation: Situation) -> dict[str, str]:
+    """Return the reasons why some of the profiles are not possible, each under the names of those that it rules out."""
+    groups: dict[str, list[str]] = {}
+    for name in names:
+        if obstacle := find_obstacle(name, situation):
+            groups.setdefault(obstacle, []).append(name)
+    every = ", ".join(POINT_PROFILES)
+    return {f"profile {', '.join(group).replace(every, POINTS)}": obstacle for obstacle, group in groups.items()}
+
+
+def list_needs(profile: str) -> Iterator[Sequence[str]]:
+    """Yield groups of faults. The profile needs one of each."""
+    if profile in POINT_PROFILES:
+        yield from ((name,) for name in CRASHING_FAULTS)
+    if profile in (NESTED, MAJORITY):
+        yield from (HOLDING_FAULTS, CRASHING_FAULTS)
+    if profile == ELECTIONS:
+        yield (*HOLDING_FAULTS, "kill")
+    if profile in (POWER, ERRORS):
+        yield ("disk",)
+
+
+def list_episode_faults(profile: str) -> Sequence[str]:
+    """Return the faults that a run of a profile other than `LOAD` and `MIX` may inject."""
+    return (*HOLDING_FAULTS, *CRASHING_FAULTS, *{ELECTIONS: (), NESTED: DATA_FAULTS}.get(profile, ("disk",)))
+
+
+def list_excluded_faults(names: Collection[str], custom: Collection[str] = ()) -> set[str]:
+    """Return the names, and the built-in faults that include one of them."""
+    return {*names, *(fault for fault, parts in _PARTS.items() if fault not in custom and not parts.isdisjoint(names))}
+
+
+def list_requested(exploration: Exploration) -> list[str]:
+    """Return the profiles that the user asks for."""
+    wanted = exploration.profiles or PROFILES
+    return [name for name in PROFILES if is_listed(name, wanted) and not is_listed(name, exploration.excluded)]
+
+
+def is_listed(profile: str, names: Collection[str]) -> bool:
+    """Return whether the names include the profile, or its group."""
+    return profile in names or (profile in POINT_PROFILES and POINTS in names)
+
+
+def find_name_problems(exploration: Exploration, faults: Collection[str]) -> Iterator[str]:
+    """Yield a message for each name that is neither a profile nor, if it is excluded, one of these faults."""
+    profiles = [*PROFILES, POINTS]
+    for name in exploration.profiles:
+        if name not in profiles:
+            yield f"--nemesis explore:{short(name)}: unknown profile; choose from {', '.join(profiles)}"
+    for name in exploration.excluded:
+        if name not in (*profiles, *faults):
+            yield f"--nemesis -{short(name)}: unknown fault or profile; choose from {', '.join([*faults, *profiles])}"

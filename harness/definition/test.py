@@ -1,0 +1,371 @@
+"""The definition of a test: everything needed to run it and to repeat it.
+
+`definition` builds a definition from options, and `validation` validates it.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from random import Random
+from typing import Literal
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from splitbrain.checkers.models.properties import WeakConsistency
+from splitbrain.harness.clients.base import ClientCommand
+from splitbrain.harness.definition import options, presets, profiles
+from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, OPTIONS, OptionalSettings, Settings, declare
+from splitbrain.harness.definition.presets import Swarm
+from splitbrain.harness.definition.spellings import Spellings
+from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.generator.explicit import Operations
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.explicit_schedule import Schedule
+from splitbrain.harness.nemesis.fault import AT
+from splitbrain.harness.nemesis.faults.disk import ERROR_OPTIONS, DiskFault
+from splitbrain.harness.nemesis.option import Exploration, NemesisSpec, format_nemesis
+from splitbrain.harness.nemesis.scenario import (
+    Scenario,
+    Step,
+    WaitForPoint,
+    awaits_first_update,
+    find_first_start,
+    list_specs,
+    parse_scenario,
+)
+from splitbrain.harness.nemesis.selection import is_included, list_unsupported, select_layers
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, Timeouts
+from splitbrain.harness.safety.untrusted import CodeName, Count, Word
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System, is_simulated_program
+from splitbrain.harness.systems.run_state import SEED_ATTRIBUTE
+from splitbrain.harness.systems.support import find_client_command, find_fixed_nodes
+from splitbrain.harness.version import VERSION
+from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.workloads.base import Workload
+
+MAX_SEED = (1 << 63) - 1
+"""The catalogue of runs stores seeds in 64 bits."""
+
+_BASE_DISK_MEGABYTES = 64
+_DISK_BYTES_PER_OPERATION = 64
+"""The disk space reserved on each node per operation. The measured use is 14 bytes, reads included."""
+
+MIN_NODES_FOR_LASTING_FAULT = 3
+"""The smallest cluster that tolerates the permanent loss of one node."""
+
+MAX_OPERATIONS = 100_000_000
+"""The limit per run. Simulating that many operations takes a day, and their history takes 20 GB."""
+
+LOAD_OPTIONS = ("rate", "concurrency")
+"""The options that the profile `load` chooses, unless the user has."""
+
+TIMEOUT_FIELDS = {name: f"{name}_s" for name in Timeouts._fields} | {"recovery_timeout": "recovery_limit_s"}
+"""The field of `Test` that stores each timeout."""
+
+
+class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The definition of a test. Times are in seconds, and `rate` is in operations per second over all workers.
+
+    `nemesis` lists the faults and their intervals. If there is a `schedule`, faults follow it instead. A `scenario`
+    does the same, and is repeated in rounds until the time limit. If there are `operations`, clients perform these
+    instead of random ones. `writers` is the minimum number of clients that write to each object. It is 0 in older
+    tests, which must replay unchanged (`workloads.base.Pace`).
+
+    The timeouts are those that apply, whether they came from the adapter or from an option. `overridden_timeouts` names
+    the options that differed from the adapter. An unset field is not stored, so that earlier releases can still replay
+    a test that does not need it. An unset timeout has its default; that of `startup_timeout_s` is `recovery_limit_s`.
+
+    `optional_faults` are those of the default list that need a layer. They are skipped if they are not in `nemesis`,
+    or not possible.
+
+    `consistency` is set if the adapter promises less than usual, such as eventual consistency, and the workload can
+    check that. `client_reports_leader` is set if a client process offers `status`, and the adapter has no say on
+    leaders.
+
+    If there is a `swarm`, then the test includes what was drawn for the seed (`harness.definition.presets`, `harness.explore`).
+    `explore` is the request of `--nemesis explore`. The main phase ends early after `max_operations`.
+
+    With `revision` 2, episodes begin after an update and may hold a node for long, and removed members may linger. A
+    seed must keep giving the same simulation, so older tests lack it, as do those of the simulated Raft but `explore`.
+    """
+
+    __test__ = False  # or pytest would collect it
+
+    environment: Word
+    nodes: tuple[Word, ...]
+    workload: CodeName
+    nemesis: tuple[NemesisSpec, ...]
+    schedule: Schedule | None = None
+    operations: Operations | None = None
+    time_limit_s: float
+    rate: float
+    concurrency: int
+    seed: int
+    declare(vars(), dict.fromkeys(TIMEOUT_FIELDS.values(), (float | UnsetType, UNSET)))
+    # Every release knows these two timeouts, so they are never unset.
+    operation_timeout_s: float = DEFAULT_TIMEOUTS.operation_timeout
+    recovery_limit_s: float = DEFAULT_TIMEOUTS.recovery_timeout
+    overridden_timeouts: tuple[Word, ...] | UnsetType = UNSET
+    declare(vars(), {name: (OPTIONS[name].kind | UnsetType, UNSET) for name in sorted(OPTIONAL_SETTINGS)})
+    scenario: Scenario | UnsetType = UNSET
+    optional_faults: tuple[Word, ...] | UnsetType = UNSET
+    swarm: Swarm | UnsetType = UNSET
+    explore: Exploration | UnsetType = UNSET
+    max_operations: Count | UnsetType = UNSET
+    consistency: WeakConsistency | UnsetType = UNSET
+    client_reports_leader: bool | UnsetType = UNSET
+    revision: Literal[2] | UnsetType = UNSET
+    check_limit_s: float = 120.0
+    writers: int = 0
+    version: str = VERSION
+
+    @property
+    def name(self) -> str:
+        """The name under which runs of this test are stored."""
+        system = [] if self.system == OPTIONS["system"].default else [_format_file_label(self.system)]
+        return "-".join(
+            [_format_file_label(self.workload), *system, self.environment, *([self.mutant] if self.mutant else [])]
+        )
+
+    @property
+    def disk_megabytes(self) -> int | None:
+        """The size of each node's own disk, large enough for the log of the whole run, if a fault is to fill it.
+
+        None if no disk is to be filled: then nodes keep their data on the disk of their machine.
+        """
+        if not any(spec.needs_own_disk for spec in self.nemesis):
+            return None
+        return _BASE_DISK_MEGABYTES + math.ceil(self.rate * self.time_limit_s * _DISK_BYTES_PER_OPERATION / (1 << 20))
+
+    @property
+    def lasting(self) -> frozenset[str]:
+        """The names of the faults that stay active while the cluster has to recover."""
+        return frozenset(spec.name for spec in self.nemesis if spec.lasting)
+
+    @property
+    def is_scripted(self) -> bool:
+        """Whether the test has an explicit list of faults or operations, which a command line cannot express."""
+        return self.schedule is not None or self.operations is not None or self.scenario is not UNSET
+
+    @property
+    def simulates_programs(self) -> bool:
+        """Whether the simulator runs the system's commands, instead of its own Raft nodes. Imports the adapter."""
+        return is_simulated_program(SYSTEMS.find(self.system), self.environment)
+
+    @property
+    def has_leader(self) -> bool:
+        """Whether the nodes report a leader. Imports the adapter."""
+        return bool(self.client_reports_leader) or SYSTEMS.find(self.system).has_leader
+
+    @property
+    def fixed_nodes(self) -> tuple[str, ...]:
+        """The nodes, if the system cannot run with others; else an empty tuple. Imports the adapter."""
+        return find_fixed_nodes(SYSTEMS.find(self.system), len(self.nodes))
+
+    @property
+    def client_command(self) -> ClientCommand | None:
+        """The command of the clients, if they are processes. Imports the adapter."""
+        return find_client_command(SYSTEMS.find(self.system), self.client or None)
+
+    @property
+    def as_requested(self) -> Test:
+        """The test without what was drawn for `--nemesis all` or `explore`."""
+        if (asked := self.swarm) is UNSET:
+            return self
+        test = msgspec.structs.replace(self, nemesis=asked.nemesis, tuning=asked.tuning, swarm=UNSET)
+        if asked.operation_timeout_s is not None:
+            others = tuple(name for name in self.overridden_timeouts or () if name != "operation_timeout")
+            test = test.with_timeouts(test.timeouts._replace(operation_timeout=asked.operation_timeout_s))
+            test = msgspec.structs.replace(test, overridden_timeouts=others or UNSET)
+        rate, concurrency = asked.rate or self.rate, asked.concurrency or self.concurrency
+        test = msgspec.structs.replace(test, time_limit_s=asked.time_limit_s or self.time_limit_s)
+        return msgspec.structs.replace(test, rate=rate, concurrency=concurrency, max_operations=UNSET)
+
+    @property
+    def profile(self) -> str | None:
+        """The profile of `--nemesis explore` that the seed has."""
+        return self.swarm.profile if self.explore and self.swarm else None
+
+    @property
+    def has_rounds(self) -> bool:
+        """Whether the faults follow steps: those of a scenario, or the episodes of a profile."""
+        return bool(self.scenario) or self.profile not in (None, profiles.LOAD, profiles.MIX)
+
+    @property
+    def names_points(self) -> bool:
+        """Whether a fault or a step of the user waits for a crash point."""
+        return any(AT in spec.given for spec in self.nemesis) or any(
+            [
+                *(AT in window.asked for window in self.schedule or ()),
+                *(type(step) is WaitForPoint for step in self.steps),
+            ]
+        )
+
+    @property
+    def disk_layer_request(self) -> str | None:
+        """What the user has asked for that only the disk layer can do, if anything."""
+        specs = (*self.nemesis, *list_specs(steps := self.steps))
+        requests: list[Mapping[str, object]] = [spec.given for spec in specs if spec.name == DiskFault.name]
+        requests += [window.asked for window in self.schedule or () if window.fault == DiskFault.name]
+        if option := next((name for name in ERROR_OPTIONS for request in requests if name in request), None):
+            return f"disk errors with {option}="
+        if awaits_first_update(steps):
+            return "lost files of the first start"
+        return "crash points" if self.names_points else None
+
+    @property
+    def needs_disk_layer(self) -> bool:
+        return self.profile in profiles.POINT_PROFILES or self.disk_layer_request is not None
+
+    @property
+    def tests_first_start(self) -> bool:
+        """Whether only the setup of the nodes is made durable, and not what they write until the cluster is ready."""
+        return self.crashes_first_start or awaits_first_update(self.steps)
+
+    @property
+    def crashes_first_start(self) -> bool:
+        return self.profile == profiles.FIRST_START or find_first_start(self.steps) is not None
+
+    def names_fault(self, name: str) -> bool:
+        """Return whether the user or the adapter has asked for the fault, or for a profile that needs it."""
+        is_named = any(spec.named and spec.name == name for spec in self.as_requested.nemesis)
+        is_needed = self.names_profile and (name,) in profiles.list_needs(str(self.profile))
+        return is_named or is_needed or is_included(name, SYSTEMS.find(self.system), self.clock)
+
+    @property
+    def names_profile(self) -> bool:
+        """Whether the user has named the seed's profile, or its group."""
+        return bool(self.explore and self.profile and profiles.is_listed(self.profile, self.explore.profiles))
+
+    def select_layers(self, system: System | type[System]) -> frozenset[str]:
+        """Return the layers that inject the test's faults. Exploration gets them without naming their faults."""
+        wanted = "clock" if self.profile == profiles.MIX else "disk" if self.profile else None
+        is_added = wanted in list_unsupported(system, self.clock) and any(spec.name == wanted for spec in self.nemesis)
+        return select_layers(system, self.clock, self.nemesis) | ({str(wanted)} if is_added else set())
+
+    @property
+    def steps(self) -> list[Step]:
+        """The steps of the scenario; none if the test has no scenario."""
+        return [] if self.scenario is UNSET else parse_scenario(self.scenario)
+
+    @property
+    def timeouts(self) -> Timeouts:
+        """The timeouts, under the names of their options."""
+        stored = {name: getattr(self, field) for name, field in TIMEOUT_FIELDS.items()}
+        defaults = Timeouts(startup_timeout=self.recovery_limit_s)
+        return defaults._replace(**{name: value for name, value in stored.items() if value is not UNSET})
+
+    @property
+    def timeout_options(self) -> dict[str, float]:
+        """The timeouts that a command line must state, because the adapter would give others."""
+        overridden = self.overridden_timeouts or ()
+        return {name: value for name, value in self.timeouts._asdict().items() if name in overridden}
+
+    def with_timeouts(self, timeouts: Timeouts) -> Test:
+        """Return the test with these timeouts."""
+        values = dict(zip(TIMEOUT_FIELDS.values(), timeouts, strict=True))
+        unset = values.keys() - {"operation_timeout_s", "recovery_limit_s"} if timeouts == DEFAULT_TIMEOUTS else ()
+        return msgspec.structs.replace(self, **values | dict.fromkeys(unset, UNSET))
+
+    def new_system(self, clock_base: str = "monotonic") -> System:
+        """Return a new adapter with the test's mutant, settings and workload calls. Raises `UsageError`."""
+        system = SYSTEMS.find(self.system)(mutant=self.mutant, clock_base=clock_base, tuning=self.settings())
+        vars(system)[SEED_ATTRIBUTE] = self.seed
+        system.workload_calls = WORKLOADS.find(self.workload).calls
+        if (command := self.client_command) is not None:
+            from splitbrain.harness.clients.pool import ClientPool  # simulated runs need no asyncio
+
+            system.client_process_pool = ClientPool(command, lambda: system.startup_timeout_s)
+        if self.client_reports_leader:
+            vars(system)["has_leader"] = True
+        return system
+
+    def new_workload(self) -> Workload:
+        """Return a new workload, configured with the system's kind of versions and with what it promises."""
+        workload, system = WORKLOADS.find(self.workload)(), SYSTEMS.find(self.system)
+        workload.versions = system.versions
+        if self.consistency:
+            workload.consistency = self.consistency
+        if workload.has_transactions:
+            workload.isolation = system.isolation_with(self.settings())
+        return workload
+
+    def settings(self) -> Mapping[str, str | int]:
+        """Return the system settings that `tuning` selects, by name. Raises `UsageError`."""
+        system = SYSTEMS.find(self.system)
+        if self.tuning == options.RANDOM_TUNING:
+            return system.draw_tuning(Random(f"{self.seed}/tuning"), self.concurrency)
+        return system.parse_tuning(self.tuning)
+
+    def spellings(self) -> Spellings:
+        """Return the equivalent spellings of the test's system, workload and tuning. Imports the code that it names."""
+        system, workloads = SYSTEMS.find(self.system), WORKLOADS.equivalent_names(self.workload)
+        is_default = any(name in workloads for name in system.workloads[:1])
+        return Spellings(
+            SYSTEMS.equivalent_names(self.system),
+            (*workloads, None) if is_default else workloads,
+            tuple(f"{name}={value}" for name, value in system.tuning_defaults().items()),
+        )
+
+    def needs(self, capability: Capability) -> bool:
+        """Return whether one of the faults needs that capability of the environment."""
+        return any(capability in fault_type(spec.name).capabilities().values() for spec in self.nemesis)
+
+    def options(self) -> dict[str, object]:
+        """Return the options that define this test, by name; those of `nemesis` include the intervals."""
+        test = self.as_requested
+        values = {**collect_plain_options(test), **test.timeout_options}
+        if test.explore:  # to state them would take them away from the profile
+            values |= {name: None for name in LOAD_OPTIONS if name not in test.explore.given}
+        return {**values, "nemesis": format_nemesis(test.nemesis, test.explore or None)}
+
+
+def may_assign_timeouts(system: str) -> bool:
+    """Return whether the adapter has an `__init__`. The timeouts in its class then say nothing."""
+    return SYSTEMS.is_user_code(system) and SYSTEMS.find(system).__init__ is not System.__init__
+
+
+def merge_settings(test: Test, drawn: presets.Settings) -> presets.Settings:
+    """Return the test's settings together with drawn ones, which replace random settings but never explicit ones."""
+    own = test.settings()
+    return {**own, **drawn} if test.tuning == options.RANDOM_TUNING else {**drawn, **own}
+
+
+def format_tuning(test: Test, settings: presets.Settings) -> str | None:
+    """Return the value of `--tuning` that selects these settings of the test's system."""
+    known = SYSTEMS.find(test.system).settings
+    pairs = (f"{name if name in known else name.replace('_', '-')}={value}" for name, value in settings.items())
+    return ",".join(pairs) or None
+
+
+def summarize_faults(steps: Sequence[Step]) -> tuple[NemesisSpec, ...]:
+    """Return one spec for each type of fault in the steps. It has no options if the steps give different ones."""
+    specs: dict[str, NemesisSpec] = {}
+    for spec in list_specs(steps):
+        specs[spec.name] = spec if specs.get(spec.name, spec) == spec else msgspec.structs.replace(spec, given={})
+    return tuple(specs.values())
+
+
+def _format_file_label(name: str) -> str:
+    """Convert the name of a system or workload for use in file names: `kv` for `examples/kv.py`."""
+    last = re.split(r"[/:.]", re.sub(r"\.(py|ya?ml)$", "", name))[-1]
+    return re.sub(r"[^A-Za-z0-9_+-]", "-", last) or "own"
+
+
+def collect_plain_options(test: Test) -> dict[str, object]:
+    """Return the test's options except `nemesis`, which cannot be formatted before it is validated."""
+    optional = {name: getattr(test, name) for name in OPTIONAL_SETTINGS}
+    return {
+        "env": test.environment,
+        "nodes": len(test.nodes),
+        "workload": test.workload,
+        "concurrency": test.concurrency,
+        "rate": test.rate,
+        "time_limit": test.time_limit_s,
+        **{name: OPTIONS[name].default if value is UNSET else value for name, value in optional.items()},
+        **{name: getattr(test, name) for name in Settings.__struct_fields__},
+    }

@@ -1,0 +1,180 @@
+"""Give a test the faults, the load and the settings of its seed's profile, with `--nemesis explore` or `all`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+import msgspec
+from msgspec import UNSET
+
+from splitbrain.harness.definition import options, presets, profiles
+from splitbrain.harness.definition.options import OPTIONS
+from splitbrain.harness.definition.presets import Swarm
+from splitbrain.harness.definition.test import (
+    MAX_OPERATIONS,
+    MIN_NODES_FOR_LASTING_FAULT,
+    Test,
+    format_tuning,
+    may_assign_timeouts,
+    merge_settings,
+)
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis.faults.membership import MembershipFault
+from splitbrain.harness.nemesis.option import Exploration, NemesisSpec
+from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.faults import list_custom_faults
+
+
+def apply_profile(test: Test) -> Test:
+    """Return the test with the profile of its seed, if it has one. Raises `UsageError` if none is possible."""
+    if test.explore:
+        return _explore(msgspec.structs.replace(test, revision=2), test.explore)
+    if any(spec.name == MembershipFault.name for spec in test.nemesis) and not _is_simulated_raft(test):
+        return msgspec.structs.replace(test, revision=2)
+    is_all = test.schedule is None and not all(spec.named for spec in test.nemesis)
+    return _apply_swarm(test, presets.select_profile(test.seed)) if is_all and _is_simulated_raft(test) else test
+
+
+def _is_simulated_raft(test: Test) -> bool:
+    return test.environment == "sim" and test.system == OPTIONS["system"].default
+
+
+def _apply_swarm(test: Test, profile: presets.Profile) -> Test:
+    """Return the test of the simulated Raft with a random mix that concentrates on a few settings and faults."""
+    random = Random(f"{test.seed}/swarm")
+    settings = merge_settings(test, presets.draw_settings(profile, test.nemesis, test.concurrency, random))
+    nemesis = presets.draw_faults(profile, test.nemesis, settings, random)
+    # Under a lasting fault, a correct cluster must be able to answer in time, and some client must be able to reach it.
+    if MIN_NODES_FOR_LASTING_FAULT <= len(test.nodes) <= test.concurrency and not test.overridden_timeouts:
+        nemesis = presets.draw_lasting_faults(profile, nemesis, settings, random)
+    requested = Swarm(profile.name, test.nemesis, test.tuning)
+    return msgspec.structs.replace(test, nemesis=nemesis, tuning=format_tuning(test, settings), swarm=requested)
+
+
+def _explore(test: Test, exploration: Exploration) -> Test:
+    """Return the test with the faults, the load and the settings of a profile of `--nemesis explore`."""
+    replace, situation, requested = msgspec.structs.replace, find_situation(test), profiles.list_requested(exploration)
+    if not (possible := [name for name in requested if not profiles.find_obstacle(name, situation)]):
+        reasons = "; ".join(f"{name}: {reason}" for name, reason in list_unexplored(test).items())
+        raise UsageError(f"--nemesis explore: no profile is left to run{reasons and f': {reasons}'}")
+    turn, index = divmod(test.seed - 1, len(possible))
+    asked = Swarm(possible[index], test.nemesis, test.tuning)
+    if asked.profile in profiles.SHORT_PROFILES and asked.profile not in exploration.profiles:
+        test, asked = _shorten(test, asked)
+    if asked.profile == profiles.LOAD:  # stress settings may shorten timeouts, which a busy machine would exceed
+        return _apply_load(replace(test, nemesis=()), asked, exploration.given)
+    specs = tuple(spec for spec in test.nemesis if spec.name in situation.faults)
+    drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, asked.profile))
+    if asked.profile == profiles.MIX:
+        is_swarm = _is_simulated_raft(test)
+        return replace(_apply_swarm(drawn, presets.select_profile(turn)) if is_swarm else drawn, swarm=asked)
+    custom = list_custom_faults(SYSTEMS.find(test.system))
+    names = situation.select(*(name for name in profiles.list_episode_faults(asked.profile) if name not in custom))
+    intervals = {spec.name: spec.interval_s for spec in specs}
+    drawn = replace(drawn, nemesis=tuple(NemesisSpec(name, {}, intervals[name], named=False) for name in names))
+    if asked.profile == profiles.NESTED:
+        return _allow_retries(*_add_clients(drawn, asked, exploration.given))
+    return replace(drawn, swarm=asked)
+
+
+def _shorten(test: Test, asked: Swarm) -> tuple[Test, Swarm]:
+    replace, limit_s = msgspec.structs.replace, max(test.time_limit_s / 2, profiles.MIN_SHORT_TIME_LIMIT_S)
+    if test.environment == "sim" or limit_s >= test.time_limit_s:
+        return test, asked
+    return replace(test, time_limit_s=limit_s), replace(asked, time_limit_s=test.time_limit_s)
+
+
+def _add_clients(test: Test, asked: Swarm, given: Sequence[str]) -> tuple[Test, Swarm]:
+    """Draw more clients, each of which is as busy as before, except in the options that the user has `given`."""
+    replace, drawn = msgspec.structs.replace, Random(f"{test.seed}/clients").choice(profiles.NESTED_CLIENTS)
+    clients = test.concurrency if "concurrency" in given else max(test.concurrency, drawn)
+    rate = test.rate if "rate" in given else float(round(test.rate * clients / test.concurrency))
+    return replace(test, concurrency=clients, rate=rate), replace(asked, rate=test.rate, concurrency=test.concurrency)
+
+
+def _apply_load(test: Test, asked: Swarm, given: Sequence[str]) -> Test:
+    """Return the test with as much load as can be checked, except in the options that the user has `given`."""
+    unlimited = min(options.MAX_RATE, MAX_OPERATIONS // test.time_limit_s)
+    limit = profiles.SIMULATED_LOAD_OPERATIONS if test.environment == "sim" else profiles.LOAD_OPERATIONS
+    return msgspec.structs.replace(
+        test,
+        rate=test.rate if "rate" in given else max(test.rate, unlimited),
+        concurrency=test.concurrency if "concurrency" in given else max(test.concurrency, profiles.LOAD_CLIENTS),
+        max_operations=UNSET if "rate" in given else limit,
+        swarm=msgspec.structs.replace(asked, rate=test.rate, concurrency=test.concurrency),
+    )
+
+
+def _allow_retries(test: Test, asked: Swarm) -> Test:
+    """Return the test with a longer operation timeout, unless the user or the adapter's instance may choose it."""
+    replace, system = msgspec.structs.replace, SYSTEMS.find(test.system)
+    is_chosen = "operation_timeout" in test.timeout_options or may_assign_timeouts(test.system)
+    timeout_s = profiles.NESTED_OPERATION_TIMEOUT_S
+    if is_chosen or not isinstance(system.operation_timeout_s, int | float) or test.operation_timeout_s >= timeout_s:
+        return replace(test, swarm=asked)
+    return replace(
+        test.with_timeouts(test.timeouts._replace(operation_timeout=timeout_s)),
+        overridden_timeouts=("operation_timeout", *(test.overridden_timeouts or ())),
+        swarm=replace(asked, operation_timeout_s=test.operation_timeout_s),
+    )
+
+
+def _draw_stress(test: Test, profile: str) -> str | None:
+    """Return the test's tuning, in most runs together with the adapter's settings that make rare events frequent."""
+    system, random = SYSTEMS.find(test.system), Random(f"{test.seed}/stress")
+    is_stressed = random.random() < profiles.STRESS_SHARE or profile in profiles.POINT_PROFILES
+    if test.tuning == options.RANDOM_TUNING or not is_stressed:
+        return test.tuning
+    if (settings := merge_settings(test, system.draw_tuning(random, test.concurrency))) == test.settings():
+        return test.tuning
+    try:
+        system.parse_tuning(tuning := format_tuning(test, settings))
+    except UsageError:  # its own `draw_tuning` may return values that `--tuning` cannot name
+        return test.tuning or options.RANDOM_TUNING
+    return tuning
+
+
+def require_named(test: Test) -> None:
+    """Raise `UsageError` if no seed of `--nemesis explore` can have a profile or a fault that the user has named."""
+    if not test.explore:
+        return
+    situation, requested = find_situation(test), profiles.list_requested(test.explore)
+    obstacles = {name: profiles.find_obstacle(name, situation) for name in requested}
+    for name in test.explore.profiles:
+        reasons = [obstacle for profile, obstacle in obstacles.items() if profiles.is_listed(profile, [name])]
+        if all(reasons):
+            raise UsageError(f"--nemesis explore:{name}: not possible: {next(iter(reasons), 'it is also excluded')}")
+    possible = [name for name in requested if not obstacles[name] and name != profiles.LOAD]
+    usable = {fault for name in possible for fault in profiles.list_episode_faults(name)}
+    for spec in test.nemesis if profiles.MIX not in possible else ():
+        if spec.named and (spec.name not in usable or spec.lasting):
+            raise UsageError(
+                f"--nemesis {spec.name}: none of these profiles injects it; add the profile {profiles.MIX}"
+            )
+
+
+def follows_from_seed(test: Test) -> bool:
+    """Return whether its options and seed draw the test again. Not so if it was recorded with other profiles."""
+    return apply_profile(test.as_requested) == test
+
+
+def find_situation(test: Test) -> profiles.Situation:
+    """Return what exploration has to work with, as far as that is known before the nodes start."""
+    system, specs = SYSTEMS.find(test.system), test.as_requested.nemesis
+    names = [*system.exclude_faults, *(test.explore or Exploration()).excluded]
+    excluded = profiles.list_excluded_faults(names, list_custom_faults(system))
+    faults = [spec.name for spec in specs if spec.named or spec.name not in excluded]
+    no_points = "the simulator has no crash points; use --env local or docker" if test.environment == "sim" else None
+    has_failover = system.has_failover_with(test.as_requested.settings())
+    return profiles.Situation(test.nodes, test.has_leader, has_failover, faults, no_points)
+
+
+def list_unexplored(test: Test) -> dict[str, str]:
+    """Return the requested profiles that no seed has, and the faults that the adapter excludes, with reasons."""
+    if not test.explore:
+        return {}
+    situation = find_situation(test)
+    excluded = [name for name in SYSTEMS.find(test.system).exclude_faults if name not in situation.faults]
+    skipped = dict.fromkeys(excluded, "the adapter lists it in `exclude_faults`")
+    return skipped | profiles.describe_impossible(profiles.list_requested(test.explore), situation)

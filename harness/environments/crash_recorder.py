@@ -1,0 +1,124 @@
+"""Record the disk of a node whenever it is about to start again: after a kill, a power failure, damage or an exit.
+
+`agent.crash_data` and `agent.disk_layer.operations` are the other side. No error here fails a run.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.safety.untrusted import Count
+
+_MAX_CRASHES = 200
+"""Of each node. Earlier ones are forgotten."""
+
+NO_DATA_WANTED = "the test has --drop-data, or its adapter turns off `keep_data`"
+
+
+class FileOperation(msgspec.Struct, frozen=True):
+    """A change of the disk. `outcome` is `durable`, `lost`, `torn`, or `failed` if the call returned an error."""
+
+    time: float
+    call: str
+    path: str
+    detail: str
+    outcome: str
+
+    def __str__(self) -> str:
+        return f"{self.call} {self.path}" + (f", {self.detail}" if self.detail else "")
+
+
+class Crash(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of `crash-NUMBER.json`. Times are in seconds on the history's clock.
+
+    The node's process was started at `began`, and had ended by `time`; by itself if it `has_exited`. `operations` is
+    None without the disk layer. `no_data` says why there is no `crash-NUMBER.tar.gz`, unless there is one. `left_out`
+    counts the node's other crashes before the failure that were not kept.
+    """
+
+    node: str
+    number: Count
+    began: float
+    time: float
+    has_exited: bool = False
+    is_upgraded: bool = False
+    operations: Sequence[FileOperation] | None = None
+    earlier_operations: Count = 0
+    no_data: str | None = None
+    left_out: Count = 0
+
+
+class NodeState(NamedTuple):
+    """`exits` counts those that the harness did not cause. A node `is_upgraded` if it next starts the new version."""
+
+    is_running: bool
+    exits: int
+    is_upgraded: bool
+
+
+class _Saved(msgspec.Struct, frozen=True):
+    operations: Sequence[tuple[float, str, str, str, str]] | None = None
+    earlier_operations: int = 0
+    no_data: str | None = None
+
+
+class CrashRecorder:
+    """`save(node, number, with_data)` copies the data and returns the operations; `fetch` writes a copy to a path."""
+
+    def __init__(
+        self,
+        now_ns: Callable[[], int],
+        inspect: Callable[[str], Awaitable[NodeState]],
+        save: Callable[[str, int, bool], Awaitable[object]],
+        fetch: Callable[[str, int, Path], Awaitable[None]],
+    ) -> None:
+        self._now_ns, self._inspect, self._save, self._fetch = now_ns, inspect, save, fetch
+        self.no_data: str | None = None
+        """Set this to the reason if no data is to be copied."""
+        self.crashes: defaultdict[str, deque[Crash]] = defaultdict(lambda: deque(maxlen=_MAX_CRASHES))
+        self._starts: dict[str, tuple[float, int]] = {}
+
+    async def record(self, node: str) -> None:
+        """Record a crash if the node is down, and has run before. Call this just before each start."""
+        if node not in self._starts:
+            self._starts[node] = self._now_ns() / 1e9, 0
+            return
+        if (state := await self._inspect(node)).is_running:
+            return
+        crashes, (began, exits), now = self.crashes[node], self._starts[node], self._now_ns() / 1e9
+        self._starts[node], number = (now, state.exits), crashes[-1].number + 1 if crashes else 1
+        try:
+            saved = msgspec.convert(await self._save(node, number, self.no_data is None), _Saved)
+        except (EnvironmentFailure, OSError) as error:
+            saved = _Saved(no_data=str(error))
+        operations = [FileOperation(round(now - age, 6), *fields) for age, *fields in saved.operations or ()]
+        crashes.append(
+            Crash(
+                node=node,
+                number=number,
+                began=began,
+                time=now,
+                has_exited=state.exits > exits,
+                is_upgraded=state.is_upgraded,
+                operations=None if saved.operations is None else operations,
+                earlier_operations=saved.earlier_operations,
+                no_data=self.no_data or saved.no_data,
+            )
+        )
+
+    async def fetch(self, crash: Crash, archive: Path) -> Crash:
+        """Write the crash's data to a file, or return the crash with the reason why there is none."""
+        try:
+            if crash.no_data is None:
+                await self._fetch(crash.node, crash.number, archive)
+        except (EnvironmentFailure, OSError) as error:
+            archive.unlink(missing_ok=True)
+            return replace(crash, no_data=str(error))
+        return crash

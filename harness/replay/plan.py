@@ -1,0 +1,56 @@
+"""Turn an artefact into the test that replays it.
+
+In a replay, the simulator repeats a run exactly from its definition, so the digests must be equal. Timing on real nodes
+is never the same twice, so there the recorded fault schedule is injected again, as many times as requested.
+
+`harness.commands.replay` runs the tests and prints the output.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
+from splitbrain.harness.definition.options import OPTIONS
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.run.wrapper import WRAPPERS
+from splitbrain.harness.stored_runs.artefact import Artefact
+from splitbrain.harness.version import VERSION
+
+
+def is_exact_replay(artefact: Artefact, environment: str) -> bool:
+    """Return whether a replay in that environment repeats the run exactly, not just its faults."""
+    return environment == artefact.definition.environment and _follows_seed(environment)
+
+
+def _follows_seed(environment: str) -> bool:
+    return environment == SimEnvironment.name or environment in WRAPPERS
+
+
+def build_replay_test(artefact: Artefact, environment: str, number: int, aim_anew: bool = False) -> Test:
+    """Return the test for replay `number`, counted from 0.
+
+    Where the seed decides the run, it is the recorded one plus `number`. Unless `is_exact_replay` holds, faults
+    follow the recorded schedule, and with `aim_anew` a fault that targeted the leader hits the current leader instead
+    of the recorded node. A scenario is played again instead. In another environment, the options that only some
+    environments have are reset.
+    """
+    seed = artefact.seed + (number if _follows_seed(environment) else 0)
+    test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)
+    if is_exact_replay(artefact, environment):
+        return test
+    if environment in WRAPPERS:
+        test = msgspec.structs.replace(test, tuning=fix_tuning(artefact.definition).tuning)
+    schedule = tuple(
+        msgspec.structs.replace(window, resolved=None if aim_anew else window.resolved) for window in artefact.schedule
+    )
+    if environment != test.environment:
+        lacked = [name for name, option in OPTIONS.items() if option.environments]
+        if {environment, test.environment} & {*WRAPPERS}:  # a wrapper runs the same test
+            lacked = [name for name in lacked if environment not in OPTIONS[name].environments]
+        defaults = {name: OPTIONS[name].default for name in lacked}
+        test = msgspec.structs.replace(test, environment=environment, **defaults)
+    if artefact.scenario:
+        return with_scenario(test, artefact.scenario)
+    return test if test.scenario else with_schedule(test, schedule)

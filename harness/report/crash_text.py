@@ -1,0 +1,59 @@
+"""Put a stored crash into words, for the page and for bug reports. The caller must escape the text."""
+
+from __future__ import annotations
+
+import math
+
+from splitbrain.harness.agent.disk_layer.operations import DURABLE, MAX_OPERATIONS
+from splitbrain.harness.environments.crash_recorder import Crash, FileOperation
+from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.report.evidence import describe_evidence
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.stored_runs.run import SavedResults
+
+
+def list_causes(crash: Crash, results: SavedResults) -> list[FaultRow]:
+    """Return the faults that were active on the node when it was started again."""
+    return [
+        row
+        for row in results.fault_rows
+        if crash.node in row.nodes and row.begin <= crash.time <= (math.inf if row.end is None else row.end)
+    ]
+
+
+def describe_crash(crash: Crash, results: SavedResults) -> str:
+    """Return which node it was, when, and what had happened to it."""
+    causes = [f"{row.fault}: {row.resolved} ({describe_evidence(row)})" for row in list_causes(crash, results)]
+    causes += ["it had exited by itself"] if crash.has_exited else []
+    return short(
+        f"{crash.node} as it was at {crash.time:.3f} s" + (f", after {'; '.join(causes)}" if causes else ""), 1000
+    )
+
+
+def describe_limits(crash: Crash) -> list[str]:
+    """Return a sentence for each thing that was not kept."""
+    notes = [f"Its data was not kept: {short(crash.no_data)}."] if crash.no_data else []
+    if crash.operations is None:
+        notes.append("File operations are recorded only on real nodes with the disk layer, as for disk faults.")
+    if crash.earlier_operations:
+        notes.append(f"Earlier file operations that were not kept: {crash.earlier_operations:,}.")
+    if crash.left_out:
+        notes.append(f"Other crashes of this node that were not kept: {crash.left_out:,}.")
+    return notes
+
+
+def format_operation(operation: FileOperation) -> str:
+    return short(f"{operation.time:9.4f} s  {operation.outcome:<7}  {operation}")
+
+
+def format_operations(crash: Crash) -> list[tuple[str, bool]]:
+    """Return a line for each file operation and for the start of the process, and whether something went wrong."""
+    operations = (crash.operations or ())[-MAX_OPERATIONS:]
+    lines = [(format_operation(each), each.outcome != DURABLE) for each in operations]
+    if earlier := sum(each.time < crash.began for each in operations):
+        lines.insert(earlier, (f"{crash.began:9.4f} s  --- the process starts ---", False))
+    return (
+        [*lines, (f"{'':11}  --- the process {'exits' if crash.has_exited else 'is ended'} ---", False)]
+        if lines
+        else []
+    )

@@ -1,0 +1,91 @@
+"""Choose the crashes that preceded a run's failures, and keep their file operations and data in the run's directory."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.agent.crash_data import MAX_BYTES
+from splitbrain.harness.agent.disk_layer.operations import FAILED
+from splitbrain.harness.checks.judge import Results, judge
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.base import Programs
+from splitbrain.harness.environments.crash_recorder import Crash, CrashRecorder
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.store import save
+from splitbrain.harness.stored_runs.crash_files import locate_archive, locate_record, read_crashes
+from splitbrain.harness.stored_runs.run import SavedResults
+from splitbrain.harness.timeline.build import find_violation_period
+
+_LAST_CRASHES = 3
+_CHECK_LIMIT_S = 3.0
+
+
+async def keep_crashes(
+    test: Test, cluster: Cluster, observations: RunObservations, history: HistoryFile, run: Path
+) -> None:
+    """Save the crashes if the run may have failed. The nodes are gone at the real check, so it is checked now too."""
+    environment = cluster.environment
+    if not isinstance(environment, Programs) or not (environment.crashes.crashes or observations.exits):
+        return
+    hasty = replace(test, check_limit_s=min(test.check_limit_s, _CHECK_LIMIT_S))
+    results = replace(judge(hasty, observations, history.events(), None), origin=environment.origin)
+    if results.verdict is not Verdict.VALID:
+        try:
+            await _save_crashes(environment.crashes, results, cluster.served_ns, run)
+        except (EnvironmentFailure, OSError) as error:
+            environment.say(f"the crashes of the nodes could not be saved: {error}")
+
+
+async def _save_crashes(recorder: CrashRecorder, results: Results, served_ns: Mapping[str, int], run: Path) -> None:
+    dated = {name: getattr(results, name) for name in ("verdict", "reason", "checks", "origin")}
+    saved = msgspec.json.decode(msgspec.json.encode(dated), type=SavedResults)
+    periods = [find_violation_period(saved, name) for name in results.failed_checks] or [(math.inf, math.inf)]
+    for node in sorted({row.node for row in results.exits}):
+        await recorder.record(node)  # nothing may have started it again
+    chosen = [
+        crash
+        for node, crashes in recorder.crashes.items()
+        for crash in choose_crashes(crashes, periods, served_ns.get(node, 0) / 1e9)
+    ]
+    size = 0
+    for crash in sorted(chosen, key=lambda crash: -crash.time):
+        archive = locate_archive(run, crash)
+        no_room = f"the run's archives reached the limit of {MAX_BYTES >> 20} MiB" if size >= MAX_BYTES else None
+        kept = await recorder.fetch(replace(crash, no_data=crash.no_data or no_room), archive)
+        size += 0 if kept.no_data else archive.stat().st_size
+        save(locate_record(run, kept), kept)
+
+
+def choose_crashes(crashes: Sequence[Crash], periods: Sequence[tuple[float, float]], served_s: float) -> list[Crash]:
+    """Return, for each violation, a node's last crashes before its end, and the first since its evidence began.
+
+    Starts that failed are left out, unless the disk failed in them: they would displace the crash that caused them.
+    """
+
+    def is_failed_start(crash: Crash) -> bool:
+        has_error = any(each.outcome == FAILED and each.time > crash.began for each in crash.operations or ())
+        return crash.has_exited and crash.began > served_s and crash.number > 1 and not has_error
+
+    candidates, chosen, earlier = [crash for crash in crashes if not is_failed_start(crash)], dict[int, Crash](), 0
+    for begin_s, end_s in periods:
+        before = [crash for crash in candidates if (crash.began if crash.has_exited else crash.time) <= end_s]
+        first = [crash for crash in before if crash.time >= begin_s][:1]
+        chosen |= {crash.number: crash for crash in (*first, *before[-_LAST_CRASHES:])}
+        earlier = max(earlier, len(before) + crashes[0].number - 1 if before else 0)
+    return [replace(chosen[number], left_out=earlier - len(chosen)) for number in sorted(chosen)]
+
+
+def remove_unless_failed(run: Path, verdict: Verdict) -> None:
+    """Remove the crashes of a run whose complete check has found no violation."""
+    for crash in () if verdict is Verdict.INVALID else read_crashes(run):
+        locate_archive(run, crash).unlink(missing_ok=True)
+        locate_record(run, crash).unlink()

@@ -1,0 +1,1 @@
+"""Read untrusted files, escape untrusted text, and keep secrets out of what is published."""

@@ -1,0 +1,107 @@
+"""Find the values of environment variables in a text, to keep them out of bug reports.
+
+A report may be written on another machine than its run, with other variables. So a failed run notes where its logs have
+such values. It stores only those places, and no value.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import quote
+
+import msgspec
+
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.untrusted import BadRecord, Count
+
+Variable = tuple[str, str]
+"""A name and a value."""
+
+_MIN_LENGTH, _MIN_SECRET_LENGTH, _MIN_WORD_LENGTH, _MAX_LENGTH = 8, 4, 12, 10_000
+"""Short values, such as `1` or `debug`, occur by chance, and to replace them would garble a report."""
+_SECRET_NAME = r"(?i)pass|pw|secret|token|key|auth|cred|pin"
+
+
+class Occurrence(msgspec.Struct, frozen=True):
+    """The first place in a log, such as `n1/node.log`, that has a variable's value."""
+
+    name: str
+    log: str
+    offset: Count
+    length: Annotated[int, msgspec.Meta(ge=1, le=_MAX_LENGTH)]
+
+
+def is_secret(name: str) -> bool:
+    return re.search(_SECRET_NAME, name) is not None
+
+
+def select_from_shell(variables: Mapping[str, str]) -> list[Variable]:
+    """Return the variables, except those that hold an ordinary word: most have nothing to do with the system."""
+    is_word = re.compile(rf"[a-z]{{1,{_MIN_WORD_LENGTH - 1}}}").fullmatch
+    return [(name, value) for name, value in variables.items() if is_secret(name) or not is_word(value)]
+
+
+def _list_spellings(variables: Iterable[Variable]) -> dict[str, str]:
+    """Return the name for each way in which a program may print a value, or a line of it."""
+    return {
+        spelling: name
+        for name, value in variables
+        if re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) and value.lower() not in ("true", "false")
+        for part in (value, *value.splitlines())
+        if len(part) >= (_MIN_SECRET_LENGTH if is_secret(name) else _MIN_LENGTH)
+        for escaped in (json.dumps(part), json.dumps(part, ensure_ascii=False), repr(part))
+        for spelling in (part, escaped[1:-1], quote(part, safe="", errors="replace"))
+    }
+
+
+def find_occurrences(run: Path, logs: Iterable[Path], variables: Iterable[Variable]) -> Iterator[Occurrence]:
+    missing = {
+        spelling.encode(errors="replace")[:_MAX_LENGTH]: name for spelling, name in _list_spellings(variables).items()
+    }
+    for log in logs:
+        with suppress(BadRecord):
+            content = untrusted.read(log)
+            for value in [value for value in missing if value in content]:
+                yield Occurrence(missing.pop(value), str(log.relative_to(run)), content.index(value), len(value))
+
+
+def read_occurrences(run: Path, logs: Iterable[Path], occurrences: Sequence[Occurrence]) -> Iterator[Variable]:
+    for log in logs:
+        with log.open("rb") as file:
+            for each in (each for each in occurrences if run / each.log == log and each.offset < log.stat().st_size):
+                file.seek(each.offset)
+                yield each.name, file.read(each.length).decode(errors="replace")
+
+
+class Variables:
+    """Replaces the values of these variables. `used` collects the names of those that were found."""
+
+    def __init__(self, variables: Iterable[Variable]) -> None:
+        self.used: set[str] = set()
+        self._names = _list_spellings(variables)
+        values = sorted(self._names, key=len, reverse=True)
+        whole = (re.escape(v) if len(v) >= _MIN_LENGTH else rf"(?<![^\W_]){re.escape(v)}(?![^\W_])" for v in values)
+        self._pattern = re.compile("|".join([*whole, "(?!)"]))
+
+    def replace(self, text: str, name_format: str, escape: Callable[[str], str] = str) -> str:
+        """Return the text with each value's name in that format. `escape` is applied to what is between them."""
+        parts, position = [], 0
+        for match in self._pattern.finditer(text):
+            self.used.add(name := self._names[match[0]])
+            before, position = text[position : match.start()], match.end()
+            parts += [before and escape(before), name_format.format(name)]
+        return "".join(parts) + (escape(text[position:]) if position < len(text) or not parts else "")
+
+    def hide(self, text: str) -> str:
+        """Return a line for people with `$NAME` for each value, also for one that was cut off with `...`."""
+        text = self.replace(text, "${}")
+        for value, name in self._names.items() if "..." in text else ():
+            if len(value) > _MIN_LENGTH and value[:_MIN_LENGTH] in text:
+                cuts = (f"{value[:end]}..." for end in range(_MIN_LENGTH, min(len(value), len(text))))
+                text = next((text.replace(cut, f"${name}...") for cut in cuts if cut in text), text)
+        return text

@@ -1,0 +1,1 @@
+"""Put the faults, node events, log lines and operations of a stored run in the order of time."""

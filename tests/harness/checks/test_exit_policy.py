@@ -1,0 +1,227 @@
+"""Exits of any system are reported, crash signals fail the run, and so do log lines that match a fatal pattern."""
+
+from __future__ import annotations
+
+import signal
+
+import pytest
+
+from splitbrain import Event, System, Verdict
+from splitbrain.harness.agent.measurements import Panic
+from splitbrain.harness.agent.processes.tree import decode_exit_status
+from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
+from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
+from splitbrain.harness.checks.node_exits import check_exits
+from splitbrain.harness.checks.observations import RunObservations
+from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, Excuse
+from splitbrain.harness.environments.sim.programs import support
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.failures.signature import Signature, all_signatures, is_recovery_failure_of_crash
+from splitbrain.harness.stored_runs.artefact import first_signature
+from splitbrain.harness.stored_runs.jobs import Cell
+from splitbrain.harness.stored_runs.row import Outcome, Row
+from splitbrain.harness.systems.builtin.raft import Raft
+from splitbrain.harness.testing.keywords import define_case
+from support.quirky_system import run_json, write_adapter
+
+ADAPTER = ExitPolicy.from_system(System())
+
+
+def excuse(node, begin=0, end=None, is_certain=True):
+    terms = {"checks": (EXITS, LOGS), "reason": "", "until": "", "begin": 0}
+    return Excuse(node=node, output=(begin, end), is_certain=is_certain, **terms)
+
+
+def judge_exit(status, policy=ADAPTER, lines=("ready", "panic: no space for key 7", "  at 0x7f00"), node="n1", pid=7):
+    kinds = enumerate(["invoke", "ok"])
+    events = [Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in kinds]
+    exits = [Exit(node, decode_exit_status(pid, status)._replace(last_lines=lines), pid, pid)]
+    observations = RunObservations(unserved=[], exits=exits, exit_policy=policy)
+    return judge(define_case(seed=1, nemesis="none"), observations, events, 0)
+
+
+@pytest.mark.parametrize("name", ["SIGSEGV", "SIGABRT", "SIGBUS", "SIGILL", "SIGFPE", "SIGTRAP", "SIGSYS"])
+def test_a_crash_has_one_signature_whether_or_not_a_shell_reports_it(name):
+    number = signal.Signals[name]
+    direct, wrapped = judge_exit(-number), judge_exit(128 + number, lines=("other",), node="n2", pid=9)
+    assert direct.verdict is wrapped.verdict is Verdict.INVALID
+    assert name in direct.reason
+    assert direct.reason.endswith("panic: no space for key 7")
+    assert first_signature(direct) == first_signature(wrapped) == Signature("exits", f"a node crashed with {name}")
+
+
+@pytest.mark.parametrize(
+    ("status", "policy"),
+    [(0, ADAPTER), (1, ADAPTER), (-6, ExitPolicy(False, True, ["SIGABRT"])), (3, ExitPolicy(True, True, [3]))],
+)
+def test_other_exits_are_reported_without_failing_the_run(status, policy):
+    results = judge_exit(status, policy)
+    assert results.verdict is Verdict.VALID
+    assert "panic: no space" in results.checks["exits"].detail
+    assert [(row.node, row.is_failure, len(row.last_lines)) for row in results.exits] == [("n1", False, 3)]
+
+
+def judge_panic(policy=ADAPTER, status=1, **details):
+    ending = decode_exit_status(7, status)._replace(**details)
+    return check_exits([Exit("n1", ending, 0, 1)], policy)
+
+
+def test_a_panic_fails_the_run_with_a_signature_that_omits_its_details():
+    checks = [judge_panic(panic=Panic("an uncaught Python exception", f"KeyError: {key}")) for key in ("7", "'a'")]
+    crash = Signature("exits", "a node exited with code 1 after an uncaught Python exception KeyError")
+    assert [(check.verdict, all_signatures("exits", check)) for check in checks] == [(Verdict.INVALID, [crash])] * 2
+    accepted = [Signature("recovery", f"a node exited with code {code}") for code in ("1 KeyError", "1", "12")]
+    assert [is_recovery_failure_of_crash(failure, crash) for failure in accepted] == [True, True, False]
+
+
+def test_a_panic_changes_nothing_for_an_exit_that_is_expected_or_forbidden():
+    panic, strict = Panic("a Go panic", "panic: no"), ExitPolicy(True, True)
+    assert judge_panic(ExitPolicy(False, True, [1]), panic=panic).verdict is Verdict.VALID
+    assert all_signatures("", judge_panic(strict, panic=panic)) == all_signatures("", judge_panic(strict))
+
+
+def test_an_abort_for_lack_of_memory_is_no_crash():
+    assert judge_panic(status=-signal.SIGABRT, is_out_of_memory=True).verdict is Verdict.VALID
+
+
+def test_a_crash_that_corrupted_data_may_explain_is_unknown_and_hides_no_other():
+    doubtful, other = (Exit(node, decode_exit_status(7, -signal.SIGSEGV), 0, 1) for node in ("n1", "n2"))
+    assert check_exits([doubtful], ADAPTER, excuses=[excuse("n1", is_certain=False)]).verdict is Verdict.UNKNOWN
+    assert check_exits([doubtful, other], ADAPTER, excuses=[excuse("n1", is_certain=False)]).reason.startswith(
+        "n2 crashed"
+    )
+
+
+def test_a_signal_is_not_blamed_on_the_built_in_raft():
+    assert judge_exit(-signal.SIGSEGV, ExitPolicy.from_system(Raft())).verdict is Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("attributes", "told"),
+    [
+        ({"expected_exits": "SIGABRT"}, "must be a list"),
+        ({"expected_exits": ["ABORT"]}, "'ABORT' must be an exit status or one of"),
+        ({"expected_exits": [signal.SIGABRT]}, "must be an exit status or one of"),
+        ({"fatal_log_patterns": "panic"}, "must be a list"),
+        ({"fatal_log_patterns": ["("]}, "is not a regular expression"),
+        ({"fatal_log_patterns": ["panic|"]}, "matches even an empty line"),
+        ({"fatal_log_patterns": [b"panic"]}, "must be a string"),
+    ],
+)
+def test_bad_declarations_are_refused(attributes, told):
+    with pytest.raises(UsageError, match=told):
+        type("Bad", (System,), attributes)
+
+
+@pytest.mark.parametrize(
+    ("entry", "every_check", "is_accepted"),
+    [
+        (AcceptedFailure(Signature("recovery", "a node was ended by SIGSEGV"), scope=Scope("kv", None)), True, True),
+        (AcceptedFailure(Signature("recovery", "legacy")), True, True),
+        (AcceptedFailure(Signature("recovery", "legacy")), False, True),
+        (AcceptedFailure(Signature("recovery", "a node was ended by SIGABRT"), scope=Scope("kv", None)), True, False),
+    ],
+)
+def test_a_baseline_that_accepts_the_failure_to_recover_accepts_the_crash(entry, every_check, is_accepted):
+    crash = Signature("exits", "a node crashed with SIGSEGV")
+    row = Row(
+        run="run",
+        cell=Cell(env="local", system="kv"),
+        seed=1,
+        verdict=Outcome.INVALID,
+        reason="",
+        signatures=(crash, Signature("recovery", "a node was ended by SIGSEGV")),
+        legacy_signatures=(crash, Signature("recovery", "legacy")),
+        began=0,
+        seconds=1,
+    )
+    baseline = Baseline(SCHEMA, [entry], every_check=every_check)
+    assert [baseline.accepts(row, failure) for failure in row.failures] == [is_accepted] * 2
+
+
+def write_logs(run, **texts):
+    for node, text in texts.items():
+        (run / node).mkdir()
+        (run / node / "node.log").write_bytes(text)
+    return measure_logs(run, ["n1", "n2"], ["node.log"])
+
+
+def test_each_matching_pattern_has_its_own_signature(tmp_path):
+    logs = write_logs(tmp_path, n1=b"ok\n\xff\ncorrupt page 7\r\n", n2=b"x" * 5000 + b" panic \x1b[0m")
+    check = check_log_patterns([r"page \d$", "absent", "panic"], logs)
+    assert check.reason.endswith("n1/node.log:3: corrupt page 7")
+    assert check.others[0].reason.endswith(r"xx panic \x1b[0m")
+    assert [found.rule for found in all_signatures("", check)] == [r"a line matches page \d$", "a line matches panic"]
+
+
+def test_a_line_that_was_printed_during_a_disk_error_does_not_count(tmp_path):
+    logs = write_logs(tmp_path, n1=b"ready\npanic: EIO\nready\n", n2=b"ready\n")
+    verdicts = [
+        check_log_patterns(["panic"], logs, [excuse(node, *part) for part in parts]).verdict
+        for node, *parts in (("n1", (6, 17)), ("n1", (0, 6), (17, 23)), ("n2", (6, 17)), ("n1", (6, 17, False)))
+    ]
+    assert verdicts == [Verdict.VALID, Verdict.INVALID, Verdict.INVALID, Verdict.UNKNOWN]
+
+
+def test_a_line_in_another_file_of_a_node_with_disk_errors_makes_the_verdict_unknown(tmp_path):
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1" / "db.log").write_text("panic: EIO\n")
+    logs = measure_logs(tmp_path, ["n1"], ["db.log"])
+    assert check_log_patterns(["panic"], logs, [excuse("n1", 0, 1)]).verdict is Verdict.UNKNOWN
+
+
+def test_a_missing_log_makes_the_verdict_unknown(tmp_path):
+    check = check_log_patterns(["panic"], write_logs(tmp_path, n1=b""))
+    assert check.verdict is Verdict.UNKNOWN
+    assert "n2/node.log" in check.reason
+
+
+def test_lines_printed_during_teardown_do_not_count(tmp_path):
+    logs = write_logs(tmp_path, n1=b"ok\n", n2=b"ok\n")
+    (tmp_path / "n1" / "node.log").write_text("ok\npanic: a peer is gone\n")
+    assert check_log_patterns(["panic"], logs).verdict is Verdict.VALID
+
+
+@pytest.mark.slow
+def test_a_segfault_is_the_reason_and_nobody_waits_for_the_node(tmp_path):
+    adapter = write_adapter(tmp_path, "fatal_log_patterns = ['^panic']")
+    results = run_json(adapter, "--tuning", "end=SIGSEGV", "--recovery-timeout", "3600")  # longer than any test
+    assert results["reason"].startswith("n1 crashed with SIGSEGV")
+    assert results["reason"].endswith("panic: index out of range")
+    assert results["exits"][0]["last_lines"][-1].endswith("in main.go:17")
+    assert results["checks"]["recovery"]["violation"]["rule"] == "a node was ended by SIGSEGV"
+    assert "n1/node.log:2: panic" in results["checks"]["log-patterns"]["reason"]
+
+
+@pytest.mark.slow
+def test_a_crash_during_startup_is_invalid(tmp_path):
+    results = run_json(write_adapter(tmp_path), "--tuning", "end=at-start")
+    assert (results["verdict"], results["exits"][0]["signal"]) == ("invalid", "SIGSEGV")
+
+
+@pytest.mark.slow
+def test_a_node_is_started_again_after_an_expected_abort(tmp_path):
+    results = run_json(write_adapter(tmp_path, "expected_exits = ['SIGABRT']"), "--tuning", "end=SIGABRT")
+    assert [results["checks"][name]["verdict"] for name in ("exits", "recovery")] == ["valid", "valid"]
+
+
+@pytest.mark.slow
+@pytest.mark.rotated
+@pytest.mark.parametrize("env", ["local", "sim"])
+def test_an_uncaught_exception_is_invalid_under_faults(tmp_path, env):
+    if env == "sim" and (reason := support.why_unavailable()):
+        pytest.skip(reason)
+    options = ["--env", env, "--tuning", "end=exception", "--nemesis", "kill:interval=1", "--time-limit", "2"]
+    results = run_json(write_adapter(tmp_path), *options, "--recovery-timeout", "2")
+    assert results["verdict"] == "invalid"
+    assert results["checks"]["exits"]["violation"]["rule"].endswith("uncaught Python exception KeyError")
+
+
+@pytest.mark.slow
+def test_fail_fast_sees_an_uncaught_exception(tmp_path):
+    results = run_json(write_adapter(tmp_path), "--tuning", "end=exception", "--time-limit", "3600", "--fail-fast")
+    assert results["checks"]["exits"]["verdict"] == "invalid"
+    assert "ended_early" in results
