@@ -49,7 +49,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # and tests interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
-    # Ledgers of our own: those of a developer's killed runs are not for tests to clean up.
+    # Undo logs of our own: those of a developer's killed runs are not for tests to clean up.
     state = tempfile.TemporaryDirectory(prefix="splitbrain-state-")
     os.environ["SPLITBRAIN_STATE"] = state.name
     config.add_cleanup(state.cleanup)

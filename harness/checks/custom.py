@@ -10,14 +10,13 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers.history import Event, History
-from splitbrain.checkers.result import Failure as CustomFailure
-from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.result import Failure, Verdict
 from splitbrain.harness.checks.outcome import (
     CUSTOM_FAILURES,
     MAX_REASON_LENGTH,
     Check,
+    CheckFailure,
     DescribedViolation,
-    Failure,
     bound_detail,
     convert_failures,
     failed_check,
@@ -122,11 +121,11 @@ async def _run_with_timeout(
 
 def _convert_result(declared: Declared, result: object) -> Check:
     """Return the row of a check that returned `result`."""
-    if isinstance(result, CustomFailure):
+    if isinstance(result, Failure):
         result = [result]
     if result is None or result is True or (isinstance(result, list | tuple) and not result):
         return Check(Verdict.VALID, "the check passed")
-    if isinstance(result, list | tuple) and all(isinstance(item, CustomFailure) for item in result):
+    if isinstance(result, list | tuple) and all(isinstance(item, Failure) for item in result):
         failures, is_complete = convert_failures(result, f"the check {declared.name} failed: ")
         return failed_check(failures, CUSTOM_FAILURES, is_complete)
     if result is False:
@@ -155,7 +154,7 @@ def _build_failed_row(name: str, message: str) -> Check:
     """Return an invalid row, with the first line of the message as its reason and the others as its detail."""
     first_line, _, rest = message.strip().partition("\n")
     reason = f"the check {name} failed: {short(first_line, MAX_REASON_LENGTH)}"
-    return failed_check([Failure(reason, bound_detail(rest), DescribedViolation(_RULE))])
+    return failed_check([CheckFailure(reason, bound_detail(rest), DescribedViolation(_RULE))])
 
 
 def build_unknown_row(name: str, problem: str, detail: str = "") -> Check:

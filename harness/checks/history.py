@@ -19,8 +19,8 @@ from splitbrain.checkers.violation import Violation
 from splitbrain.harness.checks.outcome import (
     CUSTOM_FAILURES,
     Check,
+    CheckFailure,
     DescribedViolation,
-    Failure,
     convert_failures,
     crashed_check,
     failed_check,
@@ -99,7 +99,7 @@ def _describe_failures(result: Result, history: History, search: _SearchContext)
     An exception in the search only marks the check as incomplete.
     """
     legacy = None if result.violation is None else Identity(*legacy_rule(result.violation))
-    failures: list[Failure] = []
+    failures: list[CheckFailure] = []
     is_complete = True
     try:
         for part_failures, is_part_complete in _find_failures(result, history, search):
@@ -113,7 +113,9 @@ def _describe_failures(result: Result, history: History, search: _SearchContext)
     return failed_check([*failures, *custom], CUSTOM_FAILURES if custom else legacy, is_complete and has_all_rules)
 
 
-def _find_failures(result: Result, history: History, search: _SearchContext) -> Iterator[tuple[list[Failure], bool]]:
+def _find_failures(
+    result: Result, history: History, search: _SearchContext
+) -> Iterator[tuple[list[CheckFailure], bool]]:
     """For each part of the history, yield its failures and whether that list is complete.
 
     A custom workload may check keys one by one and return at the first violation. It is then run again on the remaining
@@ -139,7 +141,7 @@ def _find_failures(result: Result, history: History, search: _SearchContext) -> 
         yield [], result.verdict is Verdict.VALID
 
 
-def _find_violations(result: Result, search: _SearchContext) -> tuple[list[Failure], bool]:
+def _find_violations(result: Result, search: _SearchContext) -> tuple[list[CheckFailure], bool]:
     """Return the linearizability violations on all keys, and whether the search finished."""
     from splitbrain.checkers.further_violations import find_all_violations  # valid runs do not need it
 
@@ -149,7 +151,7 @@ def _find_violations(result: Result, search: _SearchContext) -> tuple[list[Failu
     return [_to_failure(first, reason), *map(_to_failure, others)], is_complete
 
 
-def _find_anomalies(result: Result, history: History, search: _SearchContext) -> tuple[list[Failure], bool]:
+def _find_anomalies(result: Result, history: History, search: _SearchContext) -> tuple[list[CheckFailure], bool]:
     """Return the forbidden transaction anomalies and the lost writes, and whether the search finished."""
     from splitbrain.checkers.lost_writes import find_lost_writes
 
@@ -157,28 +159,28 @@ def _find_anomalies(result: Result, history: History, search: _SearchContext) ->
     assert isolation is not None, "the result is about transactions"
     forbidden = [anomaly for anomaly in isolation.anomalies if isolation.level in anomaly.rules_out]
     others = [
-        Failure(f"not {isolation.level}. {anomaly.title}: {anomaly.sentence}.", anomaly.table(), anomaly)
+        CheckFailure(f"not {isolation.level}. {anomaly.title}: {anomaly.sentence}.", anomaly.table(), anomaly)
         for anomaly in forbidden[1:]
     ]
     lost, is_complete = find_lost_writes(history, isolation, search.meter, search.fault_times)
     return [_build_first_failure(result, history), *others, *map(_to_failure, lost)], is_complete
 
 
-def _build_first_failure(result: Result, history: History) -> Failure:
+def _build_first_failure(result: Result, history: History) -> CheckFailure:
     """Return the failure that the result reports. If it only has a reason, derive the rule from that text."""
     if result.anomaly is not None:
-        return Failure(result.reason, result.anomaly.table(), result.anomaly)
+        return CheckFailure(result.reason, result.anomaly.table(), result.anomaly)
     if result.violation is not None:
         return _to_failure(result.violation, result.reason)
     values = {
         text for op in history for text in _list_value_strings([op.key, op.value, op.result, op.actual, op.process])
     }
     rule = plain_words(result.reason, values | {"None", "True", "False"}) or "the workload's check failed"
-    return Failure(result.reason, "", DescribedViolation(rule, legacy_rule=without_details(result.reason)))
+    return CheckFailure(result.reason, "", DescribedViolation(rule, legacy_rule=without_details(result.reason)))
 
 
-def _to_failure(violation: Violation, reason: str = "") -> Failure:
-    return Failure(reason or format_invalid_reason(violation), violation.table(), serialize_violation(violation))
+def _to_failure(violation: Violation, reason: str = "") -> CheckFailure:
+    return CheckFailure(reason or format_invalid_reason(violation), violation.table(), serialize_violation(violation))
 
 
 def _list_value_strings(value: object) -> Iterator[str]:

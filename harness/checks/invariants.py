@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.checkers.raft.check import check_invariants
-from splitbrain.harness.checks.outcome import Check, Failure, broken_invariants, crashed_check, failed_check
+from splitbrain.harness.checks.outcome import Check, CheckFailure, broken_invariants, crashed_check, failed_check
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.runtime import Origin
 
@@ -19,6 +19,6 @@ def check_raft_invariants(traces: Path, nodes: Sequence[Node], origin: Origin | 
         return crashed_check(error)
     if not outcome.violations:
         return Check(outcome.verdict, outcome.reason, outcome.render())
-    first = Failure(outcome.reason, outcome.render(), broken_invariants(outcome.violations))
-    others = [Failure(f"{broken}.", "", broken_invariants([broken])) for broken in outcome.violations[1:]]
+    first = CheckFailure(outcome.reason, outcome.render(), broken_invariants(outcome.violations))
+    others = [CheckFailure(f"{broken}.", "", broken_invariants([broken])) for broken in outcome.violations[1:]]
     return failed_check([first, *others])

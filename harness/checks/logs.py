@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
 from splitbrain.harness.environments.sim.programs.output import decode_line, read_printed_lines
 from splitbrain.harness.safety import untrusted
@@ -117,12 +117,12 @@ def _quote(line: str, position: int) -> str:
     return short(f"{'...' if start else ''}{line[start:]}", _MAX_QUOTED_LENGTH)
 
 
-def _build_failure(pattern: str, quotes: Sequence[str]) -> Failure:
+def _build_failure(pattern: str, quotes: Sequence[str]) -> CheckFailure:
     """Return the failure of a pattern, with its first matching line in the reason and the next ones in the detail."""
     first, *others = quotes
     detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {quote}" for quote in others)])
     reason = f"a log line matches the fatal pattern `{short(pattern)}`: {first}"
-    return Failure(reason, detail if others else "", DescribedViolation(f"a line matches {pattern}"))
+    return CheckFailure(reason, detail if others else "", DescribedViolation(f"a line matches {pattern}"))
 
 
 class CitedLine(NamedTuple):

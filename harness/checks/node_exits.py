@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit
 from splitbrain.harness.checks.liveness import crash_violation, format_exception_suffix
-from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, Excuse
 from splitbrain.harness.failures.signature import format_crash_rule, format_panic_rule
@@ -72,7 +72,7 @@ def check_exits(
     crashes = [
         _build_crash_failure(node_exit, fatal_patterns)
         if policy.is_fatal(node_exit)
-        else Failure(str(node_exit), "", crash_violation(node_exit))
+        else CheckFailure(str(node_exit), "", crash_violation(node_exit))
         for node_exit in failures
         if all(node_exit is not crash for crash, _ in doubts)
     ]
@@ -90,7 +90,7 @@ def check_exits(
     return Check(Verdict.VALID, f"{_describe_exit(exits[0])}{more}; {why}", detail)
 
 
-def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
+def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> CheckFailure:
     """Return the failure for a crash signal or a panic. Log lines vary too much to be part of its signature."""
     cause, rule = _choose_cause(crash, patterns), format_crash_rule(str(crash.crash_signal))
     if (panic := crash.ending.panic) is not None:
@@ -99,7 +99,7 @@ def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> Failure:
         rule = format_panic_rule(crash.ending.code, panic.kind) + exception
     output = f": {short(cause, _MAX_LINE_LENGTH)}" if cause else "; it printed nothing"
     violation = DescribedViolation(rule, crash.ending.role or "", time_ns=crash.latest_ns)
-    return Failure(f"{_describe_exit(crash)}{output}", "", violation)
+    return CheckFailure(f"{_describe_exit(crash)}{output}", "", violation)
 
 
 def _describe_exit(node_exit: Exit) -> str:

@@ -15,8 +15,7 @@ import msgspec
 from splitbrain.checkers.history import Key
 from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.raft.check import InvariantViolation
-from splitbrain.checkers.result import Failure as CustomFailure
-from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.result import Failure, Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.errors import OUT_OF_MEMORY, is_out_of_memory
 from splitbrain.harness.failures.signature import Identity
@@ -85,7 +84,7 @@ def broken_invariants(violations: Sequence[InvariantViolation]) -> BrokenInvaria
     return BrokenInvariants(rule=broken[0].rule, invariants=broken)
 
 
-class Failure(msgspec.Struct, frozen=True):
+class CheckFailure(msgspec.Struct, frozen=True):
     """A violation with its description. `detail` may span many lines, such as those of a counterexample."""
 
     reason: str
@@ -112,7 +111,7 @@ class Check(msgspec.Struct, frozen=True):
     detail: str = ""
     violation: AnyViolation | None = None
     isolation: Isolation | msgspec.UnsetType = msgspec.UNSET
-    others: Sequence[Failure] = ()
+    others: Sequence[CheckFailure] = ()
     is_complete: bool = True
     legacy: Identity | None = None
     is_out_of_memory: bool = False
@@ -123,12 +122,12 @@ class Check(msgspec.Struct, frozen=True):
         return None if self.violation is None else Identity(self.violation.rule, self.violation.shape)
 
 
-def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is_complete: bool = True) -> Check:
+def failed_check(failures: Sequence[CheckFailure], legacy: Identity | None = None, is_complete: bool = True) -> Check:
     """Return an invalid check with the first failure of each signature.
 
     Its `legacy` is the first violation's `legacy_rule` if that is set, else the argument, else the first identity.
     """
-    distinct: dict[Identity, Failure] = {}
+    distinct: dict[Identity, CheckFailure] = {}
     for failure in failures:
         distinct.setdefault(failure.identity, failure)
     first, *others = distinct.values()
@@ -145,16 +144,16 @@ def failed_check(failures: Sequence[Failure], legacy: Identity | None = None, is
     )
 
 
-def convert_failures(failures: Sequence[CustomFailure], prefix: str = "") -> tuple[list[Failure], bool]:
+def convert_failures(failures: Sequence[Failure], prefix: str = "") -> tuple[list[CheckFailure], bool]:
     """Return the first failure of each rule, bounded and escaped, and whether no rule was left out."""
-    by_rule: dict[str, list[CustomFailure]] = {}
+    by_rule: dict[str, list[Failure]] = {}
     for failure in failures:
         by_rule.setdefault(failure.rule, []).append(failure)
     converted = []
     for first, *others in list(by_rule.values())[:MAX_CUSTOM_RULES]:
         summary, _, evidence = str(first).partition("\n")
         reason = prefix + short(summary, MAX_REASON_LENGTH) + (f" (and {len(others)} more)" if others else "")
-        converted.append(Failure(reason, bound_detail(evidence), DescribedViolation(first.rule)))
+        converted.append(CheckFailure(reason, bound_detail(evidence), DescribedViolation(first.rule)))
     return converted, len(by_rule) <= MAX_CUSTOM_RULES
 
 

@@ -20,7 +20,7 @@ from splitbrain.harness.checks.liveness import (
     unserved_violation,
 )
 from splitbrain.harness.checks.observations import RunObservations
-from splitbrain.harness.checks.outcome import Check, Failure, LivenessViolation, failed_check
+from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
 from splitbrain.harness.cluster.ledger import RECOVERY, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import recorded_faults
@@ -107,4 +107,4 @@ def _describe_final_timeouts(test: Test, events: Sequence[Event]) -> str:
 
 
 def _build_liveness_check(*failures: LivenessViolation, detail: str = "") -> Check:
-    return failed_check([Failure(failure.sentence, detail, failure) for failure in failures])
+    return failed_check([CheckFailure(failure.sentence, detail, failure) for failure in failures])

@@ -28,6 +28,7 @@ from splitbrain.harness.safety.untrusted import BadRecord, Count, Word
 Text = Annotated[str, msgspec.Meta(max_length=10_000)]
 
 _DIRECTORY = "ledger"
+"""The stored name of the undo logs' directory. It has nothing to do with `cluster.ledger`."""
 
 _WRITABLE_BY_OTHERS = "other users can write to it, so it cannot be trusted: remove it"
 

@@ -66,7 +66,7 @@ def use_excuse(excuses: Iterable[Excuse], check: str) -> Excuse | None:
     return excuse
 
 
-class Ledger:
+class DisruptionLedger:
     """The downtime and the excuses of one run.
 
     The harness learns of an exit only by polling. It polls at both ends of an excuse, so no exit can be on both sides.

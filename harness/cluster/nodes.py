@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.cluster.leadership import Leadership
-from splitbrain.harness.cluster.ledger import PAUSED, Ledger
+from splitbrain.harness.cluster.ledger import PAUSED, DisruptionLedger
 from splitbrain.harness.environments.base import Capability, Environment, Node, NodeObservation, Programs, Shutdown
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.systems.base import NodeStatus, System
@@ -28,7 +28,7 @@ class LiveNodes:
         self.on_all = environment.on_all
         self.leadership = Leadership()
         self.exits = ExitMonitor(environment)
-        self.ledger = Ledger(environment, self.exits)
+        self.ledger = DisruptionLedger(environment, self.exits)
         self.served_ns: dict[Node, int] = {}
         """When the latest operation was invoked that a client of each node got an answer to."""
         self.list_unreachable: Callable[[], Collection[Node]] = tuple

@@ -265,7 +265,7 @@ def with_schedule(test: Test, schedule: Schedule) -> Test:
     transient = tuple(NemesisSpec(name, {}, _PLACEHOLDER_INTERVAL_S) for name in sort_fault_names(scheduled))
     nemesis = (*transient, *lasting.values(), *unrecorded.values())
     return msgspec.structs.replace(
-        test, nemesis=nemesis, schedule=schedule, scenario=UNSET, optional_faults=UNSET, swarm=UNSET, explore=UNSET
+        test, nemesis=nemesis, schedule=schedule, scenario=UNSET, optional_faults=UNSET, variation=UNSET, explore=UNSET
     )
 
 
@@ -273,7 +273,7 @@ def with_scenario(test: Test, scenario: Scenario) -> Test:
     """Return the test with exactly the faults of this scenario. Raises `UsageError` if a step is malformed."""
     nemesis = summarize_faults(parse_scenario(scenario))
     return msgspec.structs.replace(
-        test, nemesis=nemesis, schedule=None, scenario=scenario, optional_faults=UNSET, swarm=UNSET, explore=UNSET
+        test, nemesis=nemesis, schedule=None, scenario=scenario, optional_faults=UNSET, variation=UNSET, explore=UNSET
     )
 
 

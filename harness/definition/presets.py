@@ -1,8 +1,8 @@
-"""Swarm testing of the simulated built-in Raft: `--nemesis all` differs from seed to seed.
+"""The presets of the simulated built-in Raft, which make `--nemesis all` differ from seed to seed.
 
 Some bugs need a setting that is off by default, or two faults that coincide. An even mix of all faults hardly ever
-provides that, so each seed has a profile, which changes a few settings and concentrates on a few faults. Users know it
-as a preset, to tell it from the profiles of `harness.explore`.
+provides that, so each seed has a preset, which changes a few settings and concentrates on a few faults. This is known
+as swarm testing.
 
 A test stores what was drawn, so changing the tables below does not change the replay of any stored run.
 """
@@ -29,10 +29,10 @@ Choices = tuple[str, ...]
 """Values of `--nemesis`, of which one is drawn. Their intervals are multiples of the interval of `all`."""
 
 
-class Swarm(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The name of a test's profile, and the values that the user asked for before it was applied.
+class Variation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The name of a test's preset or profile, and the values that the user asked for before it was applied.
 
-    Only the profiles of `harness.explore` change the last four.
+    Only the profiles of `--nemesis explore` change the last four.
     """
 
     profile: Word
@@ -44,10 +44,10 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
     time_limit_s: float | None = None
 
 
-class Profile(Struct, frozen=True):
+class Preset(Struct, frozen=True):
     """Conditions that one kind of bug needs: one value is drawn for each setting, and one of each set of choices.
 
-    A lasting fault takes the place of the recurring fault of its type, so it should be one that the profile can spare.
+    A lasting fault takes the place of the recurring fault of its type, so it should be one that the preset can spare.
     """
 
     name: str
@@ -67,9 +67,9 @@ _MIN_CHUNK_BYTES_FOR_LASTING_DELAY: Final = 1000
 
 _LASTING_OUTAGES: Final = ("kill:leader:lasting", "kill:minority:lasting", "pause:leader:lasting", "pause:edge:lasting")
 
-PROFILES: Final = (
-    Profile("uniform", lasting=(("pause:leader:lasting", "pause:minority:lasting"),)),
-    Profile(
+PRESETS: Final = (
+    Preset("uniform", lasting=(("pause:leader:lasting", "pause:minority:lasting"),)),
+    Preset(
         "leases",
         {"reads": ("lease",)},
         faults=(
@@ -79,7 +79,7 @@ PROFILES: Final = (
         ),
         lasting=(_LASTING_OUTAGES,),
     ),
-    Profile(
+    Preset(
         "late-snapshots",
         {"snapshot_entries": (2, 5, 20)},
         faults=(
@@ -92,7 +92,7 @@ PROFILES: Final = (
         ),
         lasting=(_LASTING_OUTAGES,),
     ),
-    Profile(
+    Preset(
         "transfers",
         faults=(
             ("transfer:one:interval=0.1", "transfer:one:interval=0.2"),
@@ -105,7 +105,7 @@ PROFILES: Final = (
         ),
         lasting=(("partition:deaf-leader:lasting",),),
     ),
-    Profile(
+    Preset(
         "slow-apply",
         {"snapshot_entries": (2, 5, 10), "apply_per_tick": (1,)},
         faults=(
@@ -114,13 +114,13 @@ PROFILES: Final = (
         ),
         lasting=(_LASTING_OUTAGES,),
     ),
-    Profile(
+    Preset(
         "lease-transfers",
         {"reads": ("lease",)},
         faults=(("transfer:one:interval=0.2",), ("packets:delay=200ms:leader:interval=0.6",)),
         lasting=((*_LASTING_OUTAGES, "partition:deaf-leader:lasting", "partition:one-way:lasting"),),
     ),
-    Profile(
+    Preset(
         "elections",
         faults=(("transfer:one:interval=0.1",), ("disk:torn:majority:delay=300ms:interval=0.2",)),
         # Every remaining vote is needed, and only the nodes' own randomness can break a tie between candidates.
@@ -130,14 +130,14 @@ PROFILES: Final = (
 """Consecutive seeds take these in turn, so that a few seeds cover them all."""
 
 
-def select_profile(seed: int) -> Profile:
-    """Return the profile of a seed."""
-    return PROFILES[seed % len(PROFILES)]
+def select_preset(seed: int) -> Preset:
+    """Return the preset of a seed."""
+    return PRESETS[seed % len(PRESETS)]
 
 
-def draw_settings(profile: Profile, specs: Sequence[NemesisSpec], clients: int, random: Random) -> Settings:
-    """Return settings of the profile. They have no leases if the user named clock faults, which may break them."""
-    settings = {name: random.choice(values) for name, values in profile.settings.items()}
+def draw_settings(preset: Preset, specs: Sequence[NemesisSpec], clients: int, random: Random) -> Settings:
+    """Return settings of the preset. They have no leases if the user named clock faults, which may break them."""
+    settings = {name: random.choice(values) for name, values in preset.settings.items()}
     if "apply_per_tick" in settings:
         settings["apply_per_tick"] = int(settings["apply_per_tick"]) * math.ceil(clients / _CLIENTS_PER_APPLIED_ENTRY)
     if any(spec.named and spec.name == ClockFault.name for spec in specs):
@@ -146,22 +146,22 @@ def draw_settings(profile: Profile, specs: Sequence[NemesisSpec], clients: int, 
 
 
 def draw_faults(
-    profile: Profile, specs: Sequence[NemesisSpec], settings: Settings, random: Random
+    preset: Preset, specs: Sequence[NemesisSpec], settings: Settings, random: Random
 ) -> tuple[NemesisSpec, ...]:
-    """Return the faults with the options of the profile. `settings` are all those that the nodes will run with."""
-    for choices in (*profile.faults, *([_LEASE_CLOCKS] if settings.get("reads") == "lease" else [])):
+    """Return the faults with the options of the preset. `settings` are all those that the nodes will run with."""
+    for choices in (*preset.faults, *([_LEASE_CLOCKS] if settings.get("reads") == "lease" else [])):
         specs = _draw_one(choices, specs, random)
     return tuple(specs)
 
 
 def draw_lasting_faults(
-    profile: Profile, specs: Sequence[NemesisSpec], settings: Settings, random: Random
+    preset: Preset, specs: Sequence[NemesisSpec], settings: Settings, random: Random
 ) -> tuple[NemesisSpec, ...]:
-    """Return the faults with the lasting ones of the profile, unless the user named a lasting fault."""
+    """Return the faults with the lasting ones of the preset, unless the user named a lasting fault."""
     if any(spec.lasting for spec in specs):
         return tuple(specs)
     has_small_chunks = int(settings.get("chunk_bytes", sys.maxsize)) < _MIN_CHUNK_BYTES_FOR_LASTING_DELAY
-    for choices in profile.lasting:
+    for choices in preset.lasting:
         if not (has_small_chunks and choices[0].startswith(PacketsFault.name)):
             specs = _draw_one(choices, specs, random)
     return tuple(specs)
@@ -180,6 +180,6 @@ def _draw_one(choices: Choices, specs: Sequence[NemesisSpec], random: Random) ->
 
 def describe_profile(name: str, specs: Sequence[NemesisSpec]) -> str:
     """Return a line that names the preset, or the profile of `explore`, and the faults whose options were drawn."""
-    kind = "preset" if any(name == profile.name for profile in PROFILES) else "profile"
+    kind = "preset" if any(name == preset.name for preset in PRESETS) else "profile"
     drawn = ", ".join(format_spec(spec) for spec in specs if spec.is_drawn)
     return f"this seed has the {kind} {name}{drawn and f', with {drawn}'}"

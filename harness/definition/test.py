@@ -1,12 +1,13 @@
 """The definition of a test: everything needed to run it and to repeat it.
 
-`definition` builds a definition from options, and `validation` validates it.
+`builder` builds a definition from options, and `validation` validates it.
 """
 
 from __future__ import annotations
 
 import math
 import re
+import warnings
 from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Literal
@@ -18,7 +19,7 @@ from splitbrain.checkers.models.properties import WeakConsistency
 from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, OPTIONS, OptionalSettings, Settings, declare
-from splitbrain.harness.definition.presets import Swarm
+from splitbrain.harness.definition.presets import Variation
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.generator.explicit import Operations
@@ -86,11 +87,12 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     check that. `client_reports_leader` is set if a client process offers `status`, and the adapter has no say on
     leaders.
 
-    If there is a `swarm`, then the test includes what was drawn for the seed (`harness.definition.presets`, `harness.explore`).
+    If there is a `variation`, then the test includes what was drawn for its seed (`definition.variation`).
     `explore` is the request of `--nemesis explore`. The main phase ends early after `max_operations`.
 
-    With `revision` 2, episodes begin after an update and may hold a node for long, and removed members may linger. A
-    seed must keep giving the same simulation, so older tests lack it, as do those of the simulated Raft but `explore`.
+    `behaviour_revision` selects how the harness behaves, because a stored seed must keep giving the same simulation.
+    In revision 2, episodes begin after an update and may hold a node for long, and removed members may linger. It is
+    unset in older tests, and in tests of the simulated Raft without `explore`.
     """
 
     __test__ = False  # or pytest would collect it
@@ -113,12 +115,12 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     declare(vars(), {name: (OPTIONS[name].kind | UnsetType, UNSET) for name in sorted(OPTIONAL_SETTINGS)})
     scenario: Scenario | UnsetType = UNSET
     optional_faults: tuple[Word, ...] | UnsetType = UNSET
-    swarm: Swarm | UnsetType = UNSET
+    variation: Variation | UnsetType = msgspec.field(default=UNSET, name="swarm")
     explore: Exploration | UnsetType = UNSET
     max_operations: Count | UnsetType = UNSET
     consistency: WeakConsistency | UnsetType = UNSET
     client_reports_leader: bool | UnsetType = UNSET
-    revision: Literal[2] | UnsetType = UNSET
+    behaviour_revision: Literal[2] | UnsetType = msgspec.field(default=UNSET, name="revision")
     check_limit_s: float = 120.0
     writers: int = 0
     version: str = VERSION
@@ -174,9 +176,9 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     @property
     def as_requested(self) -> Test:
         """The test without what was drawn for `--nemesis all` or `explore`."""
-        if (asked := self.swarm) is UNSET:
+        if (asked := self.variation) is UNSET:
             return self
-        test = msgspec.structs.replace(self, nemesis=asked.nemesis, tuning=asked.tuning, swarm=UNSET)
+        test = msgspec.structs.replace(self, nemesis=asked.nemesis, tuning=asked.tuning, variation=UNSET)
         if asked.operation_timeout_s is not None:
             others = tuple(name for name in self.overridden_timeouts or () if name != "operation_timeout")
             test = test.with_timeouts(test.timeouts._replace(operation_timeout=asked.operation_timeout_s))
@@ -188,7 +190,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     @property
     def profile(self) -> str | None:
         """The profile of `--nemesis explore` that the seed has."""
-        return self.swarm.profile if self.explore and self.swarm else None
+        return self.variation.profile if self.explore and self.variation else None
 
     @property
     def has_rounds(self) -> bool:
@@ -322,6 +324,18 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         if test.explore:  # to state them would take them away from the profile
             values |= {name: None for name in LOAD_OPTIONS if name not in test.explore.given}
         return {**values, "nemesis": format_nemesis(test.nemesis, test.explore or None)}
+
+    # Programs get a test as `Run.test`, so the former names of its fields must keep working.
+
+    @property
+    def swarm(self) -> Variation | UnsetType:
+        warnings.warn("Test.swarm is now Test.variation", DeprecationWarning, stacklevel=2)
+        return self.variation
+
+    @property
+    def revision(self) -> Literal[2] | UnsetType:
+        warnings.warn("Test.revision is now Test.behaviour_revision", DeprecationWarning, stacklevel=2)
+        return self.behaviour_revision
 
 
 def may_assign_timeouts(system: str) -> bool:

@@ -72,7 +72,7 @@ def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
     errors += [problem for window in test.schedule or () for problem in _find_window_problems(window, test.nodes)]
     if errors:
         raise UsageError("; ".join(errors))
-    if test.swarm is not UNSET:
+    if test.variation is not UNSET:
         validate_test(test.as_requested, runs_own_code=runs_own_code)
     return test
 

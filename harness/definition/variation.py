@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONS
-from splitbrain.harness.definition.presets import Swarm
+from splitbrain.harness.definition.presets import Variation
 from splitbrain.harness.definition.test import (
     MAX_OPERATIONS,
     MIN_NODES_FOR_LASTING_FAULT,
@@ -29,27 +29,27 @@ from splitbrain.harness.systems.faults import list_custom_faults
 def apply_profile(test: Test) -> Test:
     """Return the test with the profile of its seed, if it has one. Raises `UsageError` if none is possible."""
     if test.explore:
-        return _explore(msgspec.structs.replace(test, revision=2), test.explore)
+        return _explore(msgspec.structs.replace(test, behaviour_revision=2), test.explore)
     if any(spec.name == MembershipFault.name for spec in test.nemesis) and not _is_simulated_raft(test):
-        return msgspec.structs.replace(test, revision=2)
+        return msgspec.structs.replace(test, behaviour_revision=2)
     is_all = test.schedule is None and not all(spec.named for spec in test.nemesis)
-    return _apply_swarm(test, presets.select_profile(test.seed)) if is_all and _is_simulated_raft(test) else test
+    return _apply_preset(test, presets.select_preset(test.seed)) if is_all and _is_simulated_raft(test) else test
 
 
 def _is_simulated_raft(test: Test) -> bool:
     return test.environment == "sim" and test.system == OPTIONS["system"].default
 
 
-def _apply_swarm(test: Test, profile: presets.Profile) -> Test:
+def _apply_preset(test: Test, preset: presets.Preset) -> Test:
     """Return the test of the simulated Raft with a random mix that concentrates on a few settings and faults."""
     random = Random(f"{test.seed}/swarm")
-    settings = merge_settings(test, presets.draw_settings(profile, test.nemesis, test.concurrency, random))
-    nemesis = presets.draw_faults(profile, test.nemesis, settings, random)
+    settings = merge_settings(test, presets.draw_settings(preset, test.nemesis, test.concurrency, random))
+    nemesis = presets.draw_faults(preset, test.nemesis, settings, random)
     # Under a lasting fault, a correct cluster must be able to answer in time, and some client must be able to reach it.
     if MIN_NODES_FOR_LASTING_FAULT <= len(test.nodes) <= test.concurrency and not test.overridden_timeouts:
-        nemesis = presets.draw_lasting_faults(profile, nemesis, settings, random)
-    requested = Swarm(profile.name, test.nemesis, test.tuning)
-    return msgspec.structs.replace(test, nemesis=nemesis, tuning=format_tuning(test, settings), swarm=requested)
+        nemesis = presets.draw_lasting_faults(preset, nemesis, settings, random)
+    requested = Variation(preset.name, test.nemesis, test.tuning)
+    return msgspec.structs.replace(test, nemesis=nemesis, tuning=format_tuning(test, settings), variation=requested)
 
 
 def _explore(test: Test, exploration: Exploration) -> Test:
@@ -59,7 +59,7 @@ def _explore(test: Test, exploration: Exploration) -> Test:
         reasons = "; ".join(f"{name}: {reason}" for name, reason in list_unexplored(test).items())
         raise UsageError(f"--nemesis explore: no profile is left to run{reasons and f': {reasons}'}")
     turn, index = divmod(test.seed - 1, len(possible))
-    asked = Swarm(possible[index], test.nemesis, test.tuning)
+    asked = Variation(possible[index], test.nemesis, test.tuning)
     if asked.profile in profiles.SHORT_PROFILES and asked.profile not in exploration.profiles:
         test, asked = _shorten(test, asked)
     if asked.profile == profiles.LOAD:  # stress settings may shorten timeouts, which a busy machine would exceed
@@ -67,25 +67,25 @@ def _explore(test: Test, exploration: Exploration) -> Test:
     specs = tuple(spec for spec in test.nemesis if spec.name in situation.faults)
     drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, asked.profile))
     if asked.profile == profiles.MIX:
-        is_swarm = _is_simulated_raft(test)
-        return replace(_apply_swarm(drawn, presets.select_profile(turn)) if is_swarm else drawn, swarm=asked)
+        has_preset = _is_simulated_raft(test)
+        return replace(_apply_preset(drawn, presets.select_preset(turn)) if has_preset else drawn, variation=asked)
     custom = list_custom_faults(SYSTEMS.find(test.system))
     names = situation.select(*(name for name in profiles.list_episode_faults(asked.profile) if name not in custom))
     intervals = {spec.name: spec.interval_s for spec in specs}
     drawn = replace(drawn, nemesis=tuple(NemesisSpec(name, {}, intervals[name], named=False) for name in names))
     if asked.profile == profiles.NESTED:
         return _allow_retries(*_add_clients(drawn, asked, exploration.given))
-    return replace(drawn, swarm=asked)
+    return replace(drawn, variation=asked)
 
 
-def _shorten(test: Test, asked: Swarm) -> tuple[Test, Swarm]:
+def _shorten(test: Test, asked: Variation) -> tuple[Test, Variation]:
     replace, limit_s = msgspec.structs.replace, max(test.time_limit_s / 2, profiles.MIN_SHORT_TIME_LIMIT_S)
     if test.environment == "sim" or limit_s >= test.time_limit_s:
         return test, asked
     return replace(test, time_limit_s=limit_s), replace(asked, time_limit_s=test.time_limit_s)
 
 
-def _add_clients(test: Test, asked: Swarm, given: Sequence[str]) -> tuple[Test, Swarm]:
+def _add_clients(test: Test, asked: Variation, given: Sequence[str]) -> tuple[Test, Variation]:
     """Draw more clients, each of which is as busy as before, except in the options that the user has `given`."""
     replace, drawn = msgspec.structs.replace, Random(f"{test.seed}/clients").choice(profiles.NESTED_CLIENTS)
     clients = test.concurrency if "concurrency" in given else max(test.concurrency, drawn)
@@ -93,7 +93,7 @@ def _add_clients(test: Test, asked: Swarm, given: Sequence[str]) -> tuple[Test, 
     return replace(test, concurrency=clients, rate=rate), replace(asked, rate=test.rate, concurrency=test.concurrency)
 
 
-def _apply_load(test: Test, asked: Swarm, given: Sequence[str]) -> Test:
+def _apply_load(test: Test, asked: Variation, given: Sequence[str]) -> Test:
     """Return the test with as much load as can be checked, except in the options that the user has `given`."""
     unlimited = min(options.MAX_RATE, MAX_OPERATIONS // test.time_limit_s)
     limit = profiles.SIMULATED_LOAD_OPERATIONS if test.environment == "sim" else profiles.LOAD_OPERATIONS
@@ -102,21 +102,21 @@ def _apply_load(test: Test, asked: Swarm, given: Sequence[str]) -> Test:
         rate=test.rate if "rate" in given else max(test.rate, unlimited),
         concurrency=test.concurrency if "concurrency" in given else max(test.concurrency, profiles.LOAD_CLIENTS),
         max_operations=UNSET if "rate" in given else limit,
-        swarm=msgspec.structs.replace(asked, rate=test.rate, concurrency=test.concurrency),
+        variation=msgspec.structs.replace(asked, rate=test.rate, concurrency=test.concurrency),
     )
 
 
-def _allow_retries(test: Test, asked: Swarm) -> Test:
+def _allow_retries(test: Test, asked: Variation) -> Test:
     """Return the test with a longer operation timeout, unless the user or the adapter's instance may choose it."""
     replace, system = msgspec.structs.replace, SYSTEMS.find(test.system)
     is_chosen = "operation_timeout" in test.timeout_options or may_assign_timeouts(test.system)
     timeout_s = profiles.NESTED_OPERATION_TIMEOUT_S
     if is_chosen or not isinstance(system.operation_timeout_s, int | float) or test.operation_timeout_s >= timeout_s:
-        return replace(test, swarm=asked)
+        return replace(test, variation=asked)
     return replace(
         test.with_timeouts(test.timeouts._replace(operation_timeout=timeout_s)),
         overridden_timeouts=("operation_timeout", *(test.overridden_timeouts or ())),
-        swarm=replace(asked, operation_timeout_s=test.operation_timeout_s),
+        variation=replace(asked, operation_timeout_s=test.operation_timeout_s),
     )
 
 

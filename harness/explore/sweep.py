@@ -120,7 +120,7 @@ class Aim(Struct, frozen=True):
         return point not in self.skipped and re.search(self.pattern, point) is not None
 
 
-class Failure(Struct, frozen=True):
+class FailedPoint(Struct, frozen=True):
     """A crash after which the run with that seed failed, last in that `campaign`.
 
     A run with stress settings may reach points that others cannot. `passes` counts the retries that have not failed.
@@ -159,7 +159,7 @@ class Sweep(Struct):
     format: Literal[1] = 1
     hits: dict[str, dict[PointName, dict[Crash, Count]]] = {}
     reachable: dict[str, list[PointName]] = {}
-    failures: list[Failure] = []
+    failures: list[FailedPoint] = []
     seen: list[PointName] = []
     absent: dict[str, list[PointName]] = {}
     surveyed: list[str] = []
@@ -327,7 +327,7 @@ class Sweep(Struct):
         """Add the points of a finished run."""
         self.seen = sorted({*self.seen, *points})[:_MAX_SEEN]
 
-    def note_outcome(self, crash: Failure, has_failed: bool) -> None:
+    def note_outcome(self, crash: FailedPoint, has_failed: bool) -> None:
         """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""
         earlier = next((other for other in self.failures if str(other) == str(crash)), None)
         others = [other for other in self.failures if str(other) != str(crash)]
@@ -338,7 +338,7 @@ class Sweep(Struct):
             is_forgotten = passed.passes >= _PASSES_TO_FORGET[crash.crash]
             self.failures = others if is_forgotten else [*others, passed]
 
-    def forget_contexts(self, failure: Failure) -> None:
+    def forget_contexts(self, failure: FailedPoint) -> None:
         """Let the retries of the failure take any call at its points."""
         widened = replace(failure, context=None, first_context=None)
         self.failures = [widened if other == failure else other for other in self.failures]

@@ -56,7 +56,7 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def is_drawn(self) -> bool:
-        """Whether `all` selected the fault, and the profile of the seed gave it options (`harness.definition.presets`)."""
+        """Whether `all` selected the fault, and the preset of the seed gave it options (`definition.presets`)."""
         return not self.named and bool(self.given)
 
     @property

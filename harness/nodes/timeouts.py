@@ -19,7 +19,7 @@ SOCKET_TIMEOUT_S: Final = 5.0
 
 
 class Timeouts(NamedTuple):
-    """The timeouts of a run in seconds. Each is also an option (`harness.definition.options`), with this name and help text."""
+    """The timeouts of a run in seconds. Each is also an option (`definition.options`), with this name and help text."""
 
     operation_timeout: Annotated[float, "Seconds that one operation may take"] = 1.0
     startup_timeout: Annotated[float, "Seconds that the cluster may take to start"] = 60.0

@@ -23,7 +23,7 @@ from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, SURVEY_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
-from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, KILL, Aim, Crash, Failure, Sweep
+from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, KILL, Aim, Crash, FailedPoint, Sweep
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
@@ -63,7 +63,7 @@ class ExploredRounds:
         self._situation = find_situation(test)
         """Once the nodes are set up, it lacks the faults that are not possible on them."""
         self._aim: Aim | None = None
-        self._retry: Failure | None = None
+        self._retry: FailedPoint | None = None
         """The failure at which the current episode aims."""
         self._hits_before_retry = 0
         self._retried: list[str] = []
@@ -92,15 +92,15 @@ class ExploredRounds:
         test, is_first, self._began_ns = self._test, not self._began_ns, cluster.environment.now_ns() or 1
         if self.substitutes.is_pending:
             return self.substitutes.choose_script()
-        if is_first and test.revision and self._profile == profiles.NESTED:
+        if is_first and test.behaviour_revision and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
         self._aim = aim = self._choose_aim() if self._has_points else None
         if aim is not None and aim.is_survey:
             cluster.environment.spawn(self._survey(cluster))
         steps = parse_scenario(self._create_episodes(cluster, patience_s).draw(self._profile, aim))
-        if test.revision and self._has_updates and not test.crashes_first_start:
+        if test.behaviour_revision and self._has_updates and not test.crashes_first_start:
             steps.insert(0, WaitForUpdate(self._update_limit_s))
-        script = Script(steps, is_episode=bool(test.revision))
+        script = Script(steps, is_episode=bool(test.behaviour_revision))
         return script if aim is None else replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
 
     async def choose_control_script(self, cluster: Cluster) -> Script | None:
@@ -166,7 +166,7 @@ class ExploredRounds:
             self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
         return replace(sweep, failures=avoided)
 
-    def _is_due(self, failure: Failure) -> bool:
+    def _is_due(self, failure: FailedPoint) -> bool:
         """Return whether the failure has yet to be retried."""
         is_new = failure.seed == self._test.seed if self._campaign is None else failure.campaign != self._campaign
         return is_new and failure.crash in (KILL, *self._power_failures, *ERRORS)
@@ -199,9 +199,9 @@ class ExploredRounds:
         if self._retry is not None and not has_failed and (has_crashed or played.miss):
             self._note_retry(self._retry, is_reached=has_crashed or self._hits > self._hits_before_retry)
 
-    def _describe_crash(self, aim: Aim, point: str, played: Played) -> Failure:
+    def _describe_crash(self, aim: Aim, point: str, played: Played) -> FailedPoint:
         """Return all that is needed to repeat the episode's crash, in case it has failed."""
-        return Failure(
+        return FailedPoint(
             self._profile,
             point,
             aim.crash,
@@ -214,7 +214,7 @@ class ExploredRounds:
             first_context=played.reached[min(played.reached)].context if aim.first else None,
         )
 
-    def _note_hit(self, crash: Failure, played: Played, has_failed: bool) -> None:
+    def _note_hit(self, crash: FailedPoint, played: Played, has_failed: bool) -> None:
         with self._memory.open() as sweep:
             sweep.note_hit(self._profile, self._activity, crash.point, crash.crash, played.passed)
             sweep.contexts.note_passed(self._activity, played.passed)
@@ -233,7 +233,7 @@ class ExploredRounds:
                 sweep.note_miss(self._activity, played.passed, aim)
                 sweep.contexts.note_miss(self._activity, played.passed)
 
-    def _note_retry(self, retry: Failure, is_reached: bool) -> None:
+    def _note_retry(self, retry: FailedPoint, is_reached: bool) -> None:
         """Count a pass once the last episode of the retry is over, also if a fix has removed the point."""
         if self.substitutes.is_pending and not self._can_play_again:
             self.substitutes.give_up("the workload allows only one round, so the next retry takes any context")

@@ -61,9 +61,9 @@ def run_here(
     # libfaketime does not affect the monotonic clock, so nodes must use the real-time clock to see clock faults.
     clock_base = "realtime" if test.clock == "libfaketime" else "monotonic"
     tuning = test.settings()
-    if test.swarm:
+    if test.variation:
         about = f" ({PROFILES[test.profile]})" if test.profile else ""
-        say(describe_profile(test.swarm.profile + about, test.nemesis))
+        say(describe_profile(test.variation.profile + about, test.nemesis))
     if test.tuning == RANDOM_TUNING or test.tuning != test.as_requested.tuning:
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
     system = test.new_system(clock_base)

@@ -121,7 +121,7 @@ class Session:
         self.environment = environment
         self.system = system
         self.cluster = Cluster(environment, system)
-        self.cluster.members.may_linger = bool(test.revision)
+        self.cluster.members.may_linger = bool(test.behaviour_revision)
         self.directory = directory
         self.recorder = recorder
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()

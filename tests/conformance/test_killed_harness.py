@@ -94,7 +94,7 @@ def killed_at(step: str, environment: str, directory: Path) -> int:
         try:
             eventually(f"it has come to {step}", (directory / "stopped").exists, DEADLINE_S, harness)
             assert splitbrain("heal", state=directory / "state").stdout.splitlines()[-1] == "nothing to heal"
-            assert list((directory / "state" / "ledger").iterdir()), "a living run's ledger is never touched"
+            assert list((directory / "state" / "ledger").iterdir()), "a living run's undo log is never touched"
         finally:
             harness.kill()
     return harness.pid

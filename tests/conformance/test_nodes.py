@@ -178,8 +178,8 @@ def test_a_stopped_container_runs_again_however_the_harness_ends(attach, tmp_pat
 
     with run_until_stopped(tmp_path, "Stoppable", attach, fault) as harness:
         assert count_running() == len(names) - 1
-        (ledger,) = (tmp_path / "state/ledger").iterdir()
-        token = json.loads(ledger.read_text().splitlines()[0])["machines"]["token"]
+        (undo_log,) = (tmp_path / "state/ledger").iterdir()
+        token = json.loads(undo_log.read_text().splitlines()[0])["machines"]["token"]
         end(harness, tmp_path, number)
     assert count_running() == len(names)
     assert on_engine(lambda client: client.containers.list(all=True, filters={"label": f"{LABEL}={token}"})) == []

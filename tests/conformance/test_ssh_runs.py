@@ -118,7 +118,7 @@ def results_of(output: str) -> tuple[dict[str, object], str]:
     return printed, printed["checks"]["recovery"]["reason"]
 
 
-def ledgers() -> list[Path]:
+def undo_logs() -> list[Path]:
     return list(Path(os.environ["SPLITBRAIN_STATE"], "ledger").glob("*"))
 
 
@@ -172,12 +172,12 @@ def test_a_dead_machine_ends_the_run_and_heal_cleans_it_later(machines: Machines
             assert re.search(rf"n2: .*no connection to root@{lost.address}:22 after .*: Connection refused", reason)
             assert f"`splitbrain heal` removes what is left on {lost.address}" in notices
             assert "Traceback" not in notices
-            (ledger,) = ledgers()
+            (undo_log,) = undo_logs()
 
             refused = splitbrain("heal")
             assert refused.returncode == 2, refused
             assert "not cleaned up: n2: no connection to" in refused.stdout
-            assert ledgers() == [ledger]
+            assert undo_logs() == [undo_log]
         finally:
             start_server(lost)
     assert difference(before, look_at_all(machines)["n2"]) != [], "a lost machine keeps what it was given"
@@ -186,7 +186,7 @@ def test_a_dead_machine_ends_the_run_and_heal_cleans_it_later(machines: Machines
     assert healed.returncode == 0, healed
     assert re.search(r"ssh run .*, whose harness died: n2: removed /var/tmp/splitbrain-", healed.stdout)
     assert splitbrain("heal").stdout == "nothing to heal\n"
-    assert ledgers() == []
+    assert undo_logs() == []
 
 
 @pytest.mark.usefixtures("untouched")
@@ -196,7 +196,7 @@ def test_an_unreachable_machine_is_reported_in_one_line(machines: Machines, stor
     assert done.returncode == 2, done
     assert f"n3: no connection to root@{machines['n3'].address}:1 after 6 attempts: Connection refused" in done.stdout
     assert done.stderr.count("\n") == 1, "the run has begun, and that is all"
-    assert ledgers() == []
+    assert undo_logs() == []
 
 
 @pytest.mark.rotated
@@ -227,7 +227,7 @@ def test_a_correct_cluster_passes_under_faults_and_leaves_nothing(machines: Mach
         "trace.jsonl",
         "log-times.json",
     }
-    assert ledgers() == []
+    assert undo_logs() == []
 
 
 # -- bad options
@@ -240,7 +240,7 @@ def refusal(machines: Machines, store: Path, *more: str) -> str:
     assert done.stdout == ""
     begun, said = done.stderr.splitlines()
     assert begun.startswith("cas-register-ssh, seed 5:")
-    assert ledgers() == []
+    assert undo_logs() == []
     return said
 
 

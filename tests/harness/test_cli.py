@@ -313,16 +313,16 @@ def test_where_nothing_is_left_there_is_nothing_to_heal(splitbrain, monkeypatch,
 def test_what_cannot_be_healed_now_is_said_and_tried_again_by_the_next_run(splitbrain, monkeypatch, tmp_path):
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "state"))
     monkeypatch.setenv("DOCKER_HOST", "unix:///nonexistent")
-    ledger = FileUndoLog(RunEntry("docker", "/store/run", {"run": "splitbrain-none"}))
-    ledger.record_fault("kill", {"nodes": ["n1"]}, "n1")
-    ledger.close(clean=False)
+    undo_log = FileUndoLog(RunEntry("docker", "/store/run", {"run": "splitbrain-none"}))
+    undo_log.record_fault("kill", {"nodes": ["n1"]}, "n1")
+    undo_log.close(clean=False)
     code, out, _ = splitbrain("heal")
     assert code == 2
     assert out.startswith("docker run /store/run, whose harness died: not cleaned up: no Docker Engine answers at ")
     code, _, err = splitbrain(*SIM)
     assert code == 0
     assert "docker run /store/run, whose harness died: not cleaned up: " in err
-    assert ledger.path.exists()
+    assert undo_log.path.exists()
 
 
 # -- interruptions
@@ -431,7 +431,7 @@ def test_a_run_under_nohup_goes_on_when_its_terminal_is_gone(tmp_path, env):
     ],
     ids=str,
 )
-def test_doctor_and_auto_know_where_no_ledger_can_be_kept(splitbrain, monkeypatch, tmp_path, variables):
+def test_doctor_and_auto_know_where_no_undo_log_can_be_kept(splitbrain, monkeypatch, tmp_path, variables):
     for name in ("SPLITBRAIN_STATE", "XDG_STATE_HOME"):
         monkeypatch.delenv(name, raising=False)
     for name, value in variables.items():
@@ -459,7 +459,7 @@ def test_doctor_and_auto_know_where_no_ledger_can_be_kept(splitbrain, monkeypatc
 
 
 @pytest.mark.integration
-def test_doctor_leaves_nothing_where_a_ledger_can_be_kept(splitbrain, monkeypatch, tmp_path):
+def test_doctor_leaves_nothing_where_an_undo_log_can_be_kept(splitbrain, monkeypatch, tmp_path):
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "deep" / "state"))
     code, out, _ = splitbrain("doctor", "--json")
     assert code == 0

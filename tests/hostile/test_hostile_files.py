@@ -95,7 +95,7 @@ REPLAY = [["replay", "ROOT/store/run/1", "--store", "ROOT/store"]]
 
 @pytest.fixture(scope="module")
 def template(tmp_path_factory) -> Path:
-    """Return what each case gets a copy of: a store with a campaign and a failed run, a ledger, and a file outside."""
+    """Return what each case copies: a store with a campaign and a failed run, an undo log and a file outside."""
     root = tmp_path_factory.mktemp("hostile") / "template"
     store = root / "store"
     (root / "outside" / "precious").mkdir(parents=True)

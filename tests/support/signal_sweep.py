@@ -3,8 +3,8 @@
     PYTHONPATH=tests python -m support.signal_sweep --env docker --count 40       also local
 
 After each signal the run must have ended with its verdict or with 130, and have left no container, network, volume,
-ledger or process; or it must have reported that something is left, and `splitbrain heal` must remove that. Every third
-run gets a second Ctrl-C. Prints a line for each run, with the time it took to end, and a summary. Exits with 1 if
+undo log or process; or it must have reported that something is left, and `splitbrain heal` must remove that. Every
+third run gets a second Ctrl-C. Prints a line for each run, with the time it took to end, and a summary. Exits with 1 if
 anything went wrong.
 """
 
@@ -114,7 +114,7 @@ def _unhealed(environment: str, directory: Path, ended: Ended, left: list[str]) 
 
 def _left(environment: str, directory: Path, pid: int) -> Iterator[str]:
     """Return what exists of a run."""
-    yield from (f"ledger {file.name}" for file in (directory / "state" / "ledger").glob("*"))
+    yield from (f"undo log {file.name}" for file in (directory / "state" / "ledger").glob("*"))
     yield from (f"process {command}" for command in processes_naming(str(directory / "store")))
     if environment == "docker":
         yield from (f"container, network or volume {name}" for name in things_labelled({"splitbrain.pid": str(pid)}))

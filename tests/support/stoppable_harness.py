@@ -30,7 +30,7 @@ def reached(step: str) -> None:
             signal.pause()
 
 
-class StoppingLedger(FileUndoLog):
+class StoppingUndoLog(FileUndoLog):
     def record_fault(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
         reached("before-entry")
         number = super().record_fault(fault, resolved, description)
@@ -68,7 +68,7 @@ def make_stopping(injection: type[Injection]) -> None:
 def main() -> None:
     if "local" in sys.argv and not namespaces.is_inside():
         sys.exit(namespaces.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
-    session.FileUndoLog = StoppingLedger
+    session.FileUndoLog = StoppingUndoLog
     for injection in {*Injection.__subclasses__(), *ProcessInjection.__subclasses__()} - {ProcessInjection}:
         make_stopping(injection)
     sys.exit(cli.call(sys.argv[3:]))

@@ -1,4 +1,4 @@
-"""The ledger: on the disk before anything is done, its writer's alone while it lives, and read by whoever heals."""
+"""The undo log: on the disk before anything is done, its writer's alone while it lives, and read by whoever heals."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.cleanup import undo_log as ledger_module
+from splitbrain.harness.cleanup import undo_log as undo_log_module
 from splitbrain.harness.cleanup.heal import heal
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, NullUndoLog, RunEntry, lock_abandoned_logs, state_directory
 from splitbrain.harness.environments import ENVIRONMENTS
@@ -30,7 +30,7 @@ DEADLINE_S = 30.0
 
 @pytest.fixture(autouse=True)
 def state(tmp_path, monkeypatch):
-    """Where ledgers are kept, by this test alone."""
+    """Where undo logs are kept, by this test alone."""
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "state"))
     return tmp_path / "state" / "ledger"
 
@@ -76,10 +76,10 @@ def process(program, *arguments):
 WRITER = """
 import signal, sys
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
-ledger = FileUndoLog(RunEntry("imagined", "/store/run", {"things": [1, 2]}))
+undo_log = FileUndoLog(RunEntry("imagined", "/store/run", {"things": [1, 2]}))
 for number in range(3):
-    ledger.record_fault("kill", {"nodes": [f"n{number}"]}, f"n{number}")
-ledger.mark_undone(2)
+    undo_log.record_fault("kill", {"nodes": [f"n{number}"]}, f"n{number}")
+undo_log.mark_undone(2)
 print("ready", flush=True)
 signal.pause()
 """
@@ -92,19 +92,19 @@ OLD = b"""{"line":"run","environment":"imagined","directory":"/store/run","machi
 """
 
 
-def test_a_ledger_is_read_and_written_as_version_0_1_0_did(state):
-    ledger = FileUndoLog(RUN)
-    ledger.record_fault("partition", {"nodes": ("n1",), "drops": {"n1": ("n2",)}}, "n1 deaf to n2")
-    ledger.record_fault("slow", {"nodes": ("n1",), "share": 0.8}, "n1 without 80% of the time")
-    ledger.mark_undone(1)
-    ledger.close(clean=False)
-    assert ledger.path.read_bytes() == OLD
+def test_an_undo_log_is_read_and_written_as_version_0_1_0_did(state):
+    undo_log = FileUndoLog(RUN)
+    undo_log.record_fault("partition", {"nodes": ("n1",), "drops": {"n1": ("n2",)}}, "n1 deaf to n2")
+    undo_log.record_fault("slow", {"nodes": ("n1",), "share": 0.8}, "n1 without 80% of the time")
+    undo_log.mark_undone(1)
+    undo_log.close(clean=False)
+    assert undo_log.path.read_bytes() == OLD
     with lock_abandoned_logs() as (found,):
         (entry,) = found.active_faults
         assert FAULTS[entry.fault].decode_injection(entry.resolved).describe() == entry.description
 
 
-def test_the_ledger_of_a_writer_that_was_killed_tells_what_it_had_made_and_what_was_in_force(state):
+def test_the_undo_log_of_a_writer_that_was_killed_tells_what_it_had_made_and_what_was_in_force(state):
     with process(WRITER) as writer:
         with lock_abandoned_logs() as found:
             assert found == [], "its writer lives"
@@ -121,17 +121,17 @@ def test_the_ledger_of_a_writer_that_was_killed_tells_what_it_had_made_and_what_
 
 def test_what_is_entered_is_on_the_disk_before_it_is_done(state, monkeypatch):
     synced = []
-    monkeypatch.setattr(ledger_module.os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_size))
-    ledger = FileUndoLog(RUN)
+    monkeypatch.setattr(undo_log_module.os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_size))
+    undo_log = FileUndoLog(RUN)
     assert len(synced) == 2, "the file, and the directory that it is in"
-    ledger.record_fault("kill", {"nodes": ["n1"]}, "n1")
-    assert synced[-1] == ledger.path.stat().st_size
-    ledger.mark_undone(1)
-    assert synced[-1] == ledger.path.stat().st_size
-    ledger.close(clean=True)
+    undo_log.record_fault("kill", {"nodes": ["n1"]}, "n1")
+    assert synced[-1] == undo_log.path.stat().st_size
+    undo_log.mark_undone(1)
+    assert synced[-1] == undo_log.path.stat().st_size
+    undo_log.close(clean=True)
 
 
-def test_a_clean_end_leaves_no_ledger_and_another_one_leaves_it_to_be_healed(state, reclaimed):
+def test_a_clean_end_leaves_no_undo_log_and_another_one_leaves_it_to_be_healed(state, reclaimed):
     clean, other = FileUndoLog(RUN), FileUndoLog(RUN)
     clean.close(clean=True)
     assert list(state.iterdir()) == [other.path]
@@ -140,7 +140,7 @@ def test_a_clean_end_leaves_no_ledger_and_another_one_leaves_it_to_be_healed(sta
     assert list(state.iterdir()) == []
 
 
-def test_the_ledger_of_a_living_run_is_never_touched(state, reclaimed):
+def test_the_undo_log_of_a_living_run_is_never_touched(state, reclaimed):
     with process(WRITER):
         (file,) = state.iterdir()
         before = file.read_bytes()
@@ -149,7 +149,7 @@ def test_the_ledger_of_a_living_run_is_never_touched(state, reclaimed):
     assert reclaimed[0] == []
 
 
-def test_a_ledger_is_its_writers_from_the_moment_it_exists(state, monkeypatch):
+def test_an_undo_log_is_its_writers_from_the_moment_it_exists(state, monkeypatch):
     """Somebody heals just when the file has been made, and has not been locked yet."""
     make, healers = tempfile.mkstemp, [healed]
 
@@ -160,17 +160,17 @@ def test_a_ledger_is_its_writers_from_the_moment_it_exists(state, monkeypatch):
         return made
 
     monkeypatch.setattr(tempfile, "mkstemp", make_and_be_healed)
-    ledger = FileUndoLog(RUN)
-    assert list(state.iterdir()) == [ledger.path]
-    ledger.close(clean=True)
+    undo_log = FileUndoLog(RUN)
+    assert list(state.iterdir()) == [undo_log.path]
+    undo_log.close(clean=True)
 
 
 def test_heal_says_what_was_in_force_and_what_it_removed_and_then_nothing(state, reclaimed):
-    ledger = FileUndoLog(RUN)
-    ledger.record_fault("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
-    ledger.record_fault("kill", {"nodes": ["n3"]}, "n3")
-    ledger.mark_undone(2)
-    ledger.close(clean=False)
+    undo_log = FileUndoLog(RUN)
+    undo_log.record_fault("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
+    undo_log.record_fault("kill", {"nodes": ["n3"]}, "n3")
+    undo_log.mark_undone(2)
+    undo_log.close(clean=False)
     head = "imagined run /store/run, whose harness died: "
     assert healed() == (True, [f"{head}undone: partition, n1 from n2", f"{head}removed two things"])
     assert reclaimed[0] == [{"things": [1, 2], "stopped": []}]
@@ -179,11 +179,11 @@ def test_heal_says_what_was_in_force_and_what_it_removed_and_then_nothing(state,
 
 
 def test_heal_tells_the_environment_which_nodes_are_still_shut_down(state, reclaimed):
-    ledger = FileUndoLog(RUN)
-    ledger.mark_undone(ledger.record_fault("shutdown", {"nodes": ["n1"]}, "n1"))
-    ledger.record_fault("shutdown", {"nodes": ["n2"]}, "n2")
-    ledger.record_fault("shutdown", {"nodes": ["n3"], "name": "shutdown"}, "n3")  # a custom fault
-    ledger.close(clean=False)
+    undo_log = FileUndoLog(RUN)
+    undo_log.mark_undone(undo_log.record_fault("shutdown", {"nodes": ["n1"]}, "n1"))
+    undo_log.record_fault("shutdown", {"nodes": ["n2"]}, "n2")
+    undo_log.record_fault("shutdown", {"nodes": ["n3"], "name": "shutdown"}, "n3")  # a custom fault
+    undo_log.close(clean=False)
     _, lines = healed()
     assert [record["stopped"] for record in reclaimed[0]] == [["n2"]]
     assert ["not undone" in line for line in lines[:2]] == [False, True]
@@ -201,14 +201,14 @@ def no_file_grows_beyond(size):
 
 
 def test_a_fault_that_cannot_be_written_down_is_not_applied_and_hides_no_other_entry(state, reclaimed):
-    ledger = FileUndoLog(RUN)
-    kept = ledger.record_fault("kill", {"nodes": ["n3"]}, "n3")
-    with no_file_grows_beyond(ledger.path.stat().st_size + 10):
+    undo_log = FileUndoLog(RUN)
+    kept = undo_log.record_fault("kill", {"nodes": ["n3"]}, "n3")
+    with no_file_grows_beyond(undo_log.path.stat().st_size + 10):
         with pytest.raises(EnvironmentFailure, match="cannot be written"):
-            ledger.record_fault("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
-        ledger.mark_undone(kept)  # it is gone, whether that can be written or not
-    ledger.record_fault("pause", {"nodes": ["n2"]}, "n2")
-    ledger.close(clean=False)
+            undo_log.record_fault("partition", {"nodes": ["n1"], "drops": {"n1": ["n2"]}}, "n1 from n2")
+        undo_log.mark_undone(kept)  # it is gone, whether that can be written or not
+    undo_log.record_fault("pause", {"nodes": ["n2"]}, "n2")
+    undo_log.close(clean=False)
     _, said = healed()
     assert [line.split(": ", 1)[1] for line in said] == ["undone: kill, n3", "undone: pause, n2", "removed two things"]
 
@@ -248,20 +248,20 @@ def test_two_who_heal_at_once_do_not_both_do_it(state, reclaimed, monkeypatch):
 
 @pytest.mark.parametrize("cut", [0, 1, 20])
 def test_a_line_that_was_cut_short_announces_what_was_not_done(state, cut):
-    ledger = FileUndoLog(RUN)
-    first = ledger.path.stat().st_size
-    ledger.record_fault("kill", {"nodes": ["n1"]}, "n1")
-    ledger.close(clean=False)
-    os.truncate(ledger.path, first + cut)
+    undo_log = FileUndoLog(RUN)
+    first = undo_log.path.stat().st_size
+    undo_log.record_fault("kill", {"nodes": ["n1"]}, "n1")
+    undo_log.close(clean=False)
+    os.truncate(undo_log.path, first + cut)
     with lock_abandoned_logs() as (left,):
         assert left.active_faults == ()
 
 
 @pytest.mark.parametrize("size", [0, 10])
-def test_a_ledger_that_was_never_begun_is_of_a_run_that_did_nothing(state, reclaimed, size):
-    ledger = FileUndoLog(RUN)
-    ledger.close(clean=False)
-    os.truncate(ledger.path, size)
+def test_an_undo_log_that_was_never_begun_is_of_a_run_that_did_nothing(state, reclaimed, size):
+    undo_log = FileUndoLog(RUN)
+    undo_log.close(clean=False)
+    os.truncate(undo_log.path, size)
     assert healed() == (True, [])
     assert reclaimed[0] == []
     assert list(state.iterdir()) == []
@@ -277,7 +277,7 @@ def test_a_ledger_that_was_never_begun_is_of_a_run_that_did_nothing(state, recla
         ('{"line":"run","environment":"moon","directory":"/store/other","machines":{}}', "unknown environment moon"),
     ],
 )
-def test_a_ledger_of_another_version_stays_and_keeps_nobody_else(state, reclaimed, text, reason):
+def test_an_undo_log_of_another_version_stays_and_keeps_nobody_else(state, reclaimed, text, reason):
     FileUndoLog(RUN).close(clean=False)
     other = state / "other.jsonl"
     other.write_text(f"{text}\n")
@@ -305,7 +305,7 @@ def not_ours(path, monkeypatch):
         yield
 
 
-def test_a_ledger_of_another_user_is_told_and_keeps_nobody_else(state, reclaimed, monkeypatch):
+def test_an_undo_log_of_another_user_is_told_and_keeps_nobody_else(state, reclaimed, monkeypatch):
     theirs, ours = FileUndoLog(RUN), FileUndoLog(RUN)
     theirs.close(clean=False)
     ours.close(clean=False)
@@ -319,7 +319,7 @@ def test_a_ledger_of_another_user_is_told_and_keeps_nobody_else(state, reclaimed
     assert list(state.iterdir()) == [theirs.path]
 
 
-def test_a_place_for_ledgers_that_is_not_ours_keeps_no_run_from_starting(state, monkeypatch):
+def test_a_place_for_undo_logs_that_is_not_ours_keeps_no_run_from_starting(state, monkeypatch):
     def refuse(path, pattern):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
 
@@ -330,22 +330,22 @@ def test_a_place_for_ledgers_that_is_not_ours_keeps_no_run_from_starting(state, 
     assert line.startswith(f"{state}: not cleaned up: cannot be read (Permission denied)")
 
 
-def test_a_ledger_that_cannot_be_removed_is_told(state, reclaimed, monkeypatch):
+def test_an_undo_log_that_cannot_be_removed_is_told(state, reclaimed, monkeypatch):
     def refuse(path, missing_ok):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
 
-    ledger = FileUndoLog(RUN)
-    ledger.close(clean=False)
+    undo_log = FileUndoLog(RUN)
+    undo_log.close(clean=False)
     monkeypatch.setattr(Path, "unlink", refuse)
     complete, said = healed()
     assert not complete
     assert [line.split(": ", 1)[1] for line in said] == [
         "removed two things",
-        f"not cleaned up: {ledger.path} cannot be removed: Permission denied",
+        f"not cleaned up: {undo_log.path} cannot be removed: Permission denied",
     ]
 
 
-def test_without_a_place_for_a_ledger_no_fault_may_be_applied(tmp_path, monkeypatch):
+def test_without_a_place_for_an_undo_log_no_fault_may_be_applied(tmp_path, monkeypatch):
     (tmp_path / "file").touch()
     monkeypatch.setenv("SPLITBRAIN_STATE", str(tmp_path / "file"))
     with pytest.raises(UsageError, match=r"no undo log can be written in .*file/ledger \(.*\): set SPLITBRAIN_STATE"):
@@ -360,13 +360,13 @@ def test_the_first_runs_on_a_machine_can_start_together(monkeypatch):
         mkdir(path, *arguments, **options)
 
     monkeypatch.setattr(Path, "mkdir", after_another_run)
-    assert ledger_module.why_unavailable() is None
+    assert undo_log_module.why_unavailable() is None
     FileUndoLog(RUN).close(clean=True)
 
 
-def test_no_ledger_can_be_kept_behind_a_broken_link(tmp_path):
+def test_no_undo_log_can_be_kept_behind_a_broken_link(tmp_path):
     (tmp_path / "state").symlink_to(tmp_path / "gone")
-    assert "set SPLITBRAIN_STATE" in ledger_module.why_unavailable()
+    assert "set SPLITBRAIN_STATE" in undo_log_module.why_unavailable()
 
 
 def test_the_state_is_where_the_variables_say(monkeypatch):
@@ -379,14 +379,14 @@ def test_the_state_is_where_the_variables_say(monkeypatch):
 
 
 def test_what_vanishes_with_its_process_needs_no_file(state):
-    ledger = NullUndoLog()
-    assert [ledger.record_fault("kill", {}, "n1") for _ in range(2)] == [1, 2]
-    ledger.mark_undone(1)
-    ledger.close(clean=False)
+    undo_log = NullUndoLog()
+    assert [undo_log.record_fault("kill", {}, "n1") for _ in range(2)] == [1, 2]
+    undo_log.mark_undone(1)
+    undo_log.close(clean=False)
     assert not state.exists()
 
 
-def test_a_child_of_the_harness_does_not_keep_its_ledger(state, reclaimed):
+def test_a_child_of_the_harness_does_not_keep_its_undo_log(state, reclaimed):
     """A node's process may outlive the harness; it must not pass for it."""
     child = 'print(subprocess.Popen(["sleep", "60"]).pid, flush=True)'
     program = WRITER.replace("import signal", "import signal, subprocess").replace(

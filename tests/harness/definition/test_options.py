@@ -93,9 +93,9 @@ def test_no_class_declares_a_timeout_or_an_optional_setting_again():
         if isinstance(field, ast.AnnAssign) and field.target.id.removesuffix("_s") in DERIVED_FIELDS
     ]
     # Adapters set the attributes of `System`, and `Test` stores the operation timeout even at its default.
-    # `Swarm` keeps the one that a profile has replaced.
+    # `Variation` keeps the one that a profile has replaced.
     others = sorted((cls, name) for cls, name in declarations if cls != "System")
     assert [pair for pair in others if pair[1] != "client"] == [
-        ("Swarm", "operation_timeout_s"),
+        ("Variation", "operation_timeout_s"),
         ("Test", "operation_timeout_s"),
     ]

@@ -24,8 +24,8 @@ from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 
-SEEDS = range(4 * len(presets.PROFILES))
-LEASES = next(seed for seed in SEEDS if presets.select_profile(seed).name == "leases")
+SEEDS = range(4 * len(presets.PRESETS))
+LEASES = next(seed for seed in SEEDS if presets.select_preset(seed).name == "leases")
 SHORT = {"nemesis": "all", "nodes": 3, "time_limit": 4, "interval": 1, "rate": 10}
 
 
@@ -51,7 +51,7 @@ def test_any_seven_consecutive_seeds_have_every_profile_and_every_fault():
     tests = define_all()
     for first in (0, 1, 10):
         seven = tests[first : first + 7]
-        assert {test.swarm.profile for test in seven} == {profile.name for profile in presets.PROFILES}
+        assert {test.variation.profile for test in seven} == {profile.name for profile in presets.PRESETS}
         assert {"reads", "snapshot_entries", "apply_per_tick"} == {name for test in seven for name in test.settings()}
     for test in tests:
         assert validate_test(test).lasting
@@ -60,7 +60,9 @@ def test_any_seven_consecutive_seeds_have_every_profile_and_every_fault():
 
 @pytest.mark.parametrize("options", [{"nemesis": "partition,clock,transfer"}, {"env": "local"}, {"schedule": []}])
 def test_only_all_faults_in_the_simulator_have_a_profile(options):
-    assert {(test.swarm, test.tuning, test.lasting) for test in define_all(**options)} == {(UNSET, None, frozenset())}
+    assert {(test.variation, test.tuning, test.lasting) for test in define_all(**options)} == {
+        (UNSET, None, frozenset())
+    }
 
 
 def test_a_subclass_of_the_built_in_adapter_has_no_profile(tmp_path):
@@ -69,7 +71,7 @@ def test_a_subclass_of_the_built_in_adapter_has_no_profile(tmp_path):
         "from splitbrain.harness.systems.builtin import raft\n\nclass Own(raft.Raft):\n    name = 'own'\n"
     )
     test = define_case(seed=LEASES, nemesis="all", system=f"{adapter}:Own")
-    assert (test.swarm, test.tuning, test.lasting) == (UNSET, None, frozenset())
+    assert (test.variation, test.tuning, test.lasting) == (UNSET, None, frozenset())
 
 
 def test_explicit_settings_and_named_faults_win():
@@ -118,7 +120,7 @@ def test_the_command_has_the_options_as_requested_unless_they_would_draw_another
 def test_what_a_record_says_was_requested_is_validated():
     test = define_case(seed=LEASES, nemesis="all")
     with pytest.raises(UsageError, match="--tuning"):
-        validate_test(replace(test, swarm=replace(test.swarm, tuning="$(id)")))
+        validate_test(replace(test, variation=replace(test.variation, tuning="$(id)")))
 
 
 def test_a_replay_on_real_nodes_keeps_the_drawn_settings():

@@ -135,7 +135,9 @@ def test_nested_holds_a_node_for_seconds_after_the_restart_of_another():
 def test_a_test_of_an_earlier_release_keeps_its_episodes(tmp_path):
     test = explore(nemesis="explore:nested", system="raft", env="sim", time_limit=10.0, rate=10.0)
     for revision, first_step in ((2, "wait up to 60s for an update"), (msgspec.UNSET, "wait 500ms")):
-        rounds = run_case(msgspec.structs.replace(test, revision=revision), tmp_path / str(revision)).results.rounds
+        rounds = run_case(
+            msgspec.structs.replace(test, behaviour_revision=revision), tmp_path / str(revision)
+        ).results.rounds
         assert {played.steps[0] for played in rounds} == {first_step}
 
 

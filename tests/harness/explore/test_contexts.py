@@ -15,7 +15,7 @@ from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.contexts import MAX_CONTEXTS
 from splitbrain.harness.explore.episodes import Episodes
-from splitbrain.harness.explore.sweep import CRASHES, Failure, Sweep
+from splitbrain.harness.explore.sweep import CRASHES, FailedPoint, Sweep
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, find_schedule_problems
 from splitbrain.harness.nemesis.scenario import WaitForPoint, parse_scenario
 
@@ -97,7 +97,7 @@ def test_a_merged_copy_continues_with_the_next_context():
 
 @pytest.mark.parametrize(("failed", "passed", "passes"), [("b", "a", 0), ("b", "b", 1), (None, "a", 1)])
 def test_only_a_pass_of_the_call_that_failed_counts(failed, passed, passes):
-    failure = Failure("p", UNLINK, "kill", 1, 1, context=failed)
+    failure = FailedPoint("p", UNLINK, "kill", 1, 1, context=failed)
     sweep = Sweep(failures=[failure])
     sweep.note_outcome(replace(failure, context=passed), has_failed=False)
     assert sweep.failures == [replace(failure, passes=passes)]
@@ -107,7 +107,7 @@ def test_only_a_pass_of_the_call_that_failed_counts(failed, passed, passes):
     ("first", "second", "expected"), [("a", "b.#", ["^a$", r"^b\.#$"]), (None, None, [None, None])]
 )
 def test_a_retry_waits_for_the_contexts_of_both_its_points(first, second, expected):
-    failure = Failure(RECOVERY, UNLINK, "kill", 1, 1, first=WRITE, first_context=first, context=second)
+    failure = FailedPoint(RECOVERY, UNLINK, "kill", 1, 1, first=WRITE, first_context=first, context=second)
     episodes = Episodes(Situation(["n1"], False, False, ["kill"]), Random(1), 5, {})
     steps = parse_scenario(episodes.draw(RECOVERY, failure.aim))
     assert [step.context for step in steps if isinstance(step, WaitForPoint)] == expected

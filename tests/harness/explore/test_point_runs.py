@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from splitbrain import FaultWindow
-from splitbrain.harness.explore.sweep import Failure, Sweep
+from splitbrain.harness.explore.sweep import FailedPoint, Sweep
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support import ROOT, crashing_store
@@ -170,7 +170,7 @@ def retry(run, tmp_path):
         arguments = (f"{bug},entries=10", "explore:points-service,-disk")
         run(*arguments, seconds=0.1, more=options)
         (path,) = tmp_path.glob("store/.points/*.json")
-        failure = Failure("points-service", point, "kill", seed=1, draw=1, context="removed")
+        failure = FailedPoint("points-service", point, "kill", seed=1, draw=1, context="removed")
         path.write_bytes(msgspec.json.encode(Sweep(failures=[failure])))
         return run(*arguments, more=options), msgspec.json.decode(path.read_bytes(), type=Sweep)
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.environments.points import format_exact_pattern
 from splitbrain.harness.explore.memory import DIRECTORY, Memory, merge_sweeps, name_subject, read_sweeps
-from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, Failure, Sweep
+from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, FailedPoint, Sweep
 
 POINTS = [
     *("after write log (sync)", "before sync log (write)", "after sync log (write)", "after create a.tmp"),
@@ -28,7 +28,7 @@ def play(sweep, episodes, points=POINTS, crashes=CRASHES, fails=lambda point, cr
             continue
         point = reached[0]
         sweep.note_hit("p", "p", point, aim.crash, points[: points.index(point) + 1])
-        sweep.note_outcome(Failure("p", point, aim.crash, seed, aim.draw), fails(point, aim.crash))
+        sweep.note_outcome(FailedPoint("p", point, aim.crash, seed, aim.draw), fails(point, aim.crash))
         hits.append((point, aim.crash))
     return hits
 
@@ -80,7 +80,7 @@ def test_the_best_points_of_a_recovery_are_paired_with_every_point_that_service_
     (sweep := Sweep()).note_miss("r", [*POINTS, "after unlink shadow"])
     for point in POINTS:
         sweep.note_hit("points-service", "s", point, "kill", ())
-    sweep.note_outcome(Failure("points-service", POINTS[0], "kill", 1, 1), has_failed=True)
+    sweep.note_outcome(FailedPoint("points-service", POINTS[0], "kill", 1, 1), has_failed=True)
     firsts, random = set(), Random(1)
     for _ in range(100):
         aim = sweep.choose("points-recovery", "r", CRASHES, random)
@@ -109,7 +109,7 @@ def test_the_power_failure_after_the_first_updates_alternates_until_it_fails():
     for _ in range(3):
         kinds.append(sweep.choose_power_failure("p", CRASHES[1:], Random(1)).crash)
         sweep.note_hit("p", "p", FIRST_UPDATES, kinds[-1], ())
-    sweep.note_outcome(Failure("p", FIRST_UPDATES, "lose", 1, 1), has_failed=True)
+    sweep.note_outcome(FailedPoint("p", FIRST_UPDATES, "lose", 1, 1), has_failed=True)
     assert (kinds, sweep.choose_power_failure("p", CRASHES[1:], Random(1))) == (["lose", "torn", "lose"], None)
 
 
@@ -180,7 +180,7 @@ def test_a_file_that_cannot_be_used_is_reported_once_and_left_alone(tmp_path, da
 
 @pytest.mark.parametrize(("crash", "passes"), [("kill", 6), ("lose", 6), ("torn", 10)])
 def test_a_failure_is_forgotten_later_if_its_crash_is_random(crash, passes):
-    (sweep := Sweep()).note_outcome(failure := Failure("p", POINTS[0], crash, 1, 1), has_failed=True)
+    (sweep := Sweep()).note_outcome(failure := FailedPoint("p", POINTS[0], crash, 1, 1), has_failed=True)
     for _ in range(passes):
         assert sweep.failures
         sweep.note_outcome(failure, has_failed=False)

@@ -22,7 +22,7 @@ from splitbrain.harness.checks.liveness import (
     unhealthy_violation,
     unserved_violation,
 )
-from splitbrain.harness.checks.outcome import Check, Failure, failed_check
+from splitbrain.harness.checks.outcome import Check, CheckFailure, failed_check
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import (
     Identity,
@@ -183,7 +183,7 @@ def test_a_value_removes_no_words_that_it_only_shares_with_a_message(reason, res
 
 def test_log_lines_paths_and_key_names_are_only_in_legacy_signatures():
     def signatures(violation):
-        check = failed_check([Failure("", "", violation)])
+        check = failed_check([CheckFailure("", "", violation)])
         return signature_of("check", check).rule, legacy_signature("check", check).rule
 
     crash = crash_violation(Exit("n1", ProcessExit(1, 1, words="OSError: cannot open /srv/wal"), 0, 0))

@@ -88,7 +88,7 @@ class AlsoImagined(Imagined):
     name = "also imagined"
 
 
-class Ledger:
+class UndoLog:
     """Remembers its open entries, and takes its steps among those of the fault."""
 
     def __init__(self, trail):
@@ -106,15 +106,15 @@ class Ledger:
 
 
 class World:
-    """A simulated cluster, a ledger, and the faults of one run."""
+    """A simulated cluster, an undo log, and the faults of one run."""
 
     def __init__(self, directory, fails):
         system = Raft()
         self.environment = SimEnvironment(NODES, lambda notice: None, system, seed=1, directory=directory)
         self.cluster = Cluster(self.environment, system)
         self.trail = NoInjection.trail = Trail(fails=set(fails))
-        self.ledger = Ledger(self.trail)
-        self.controller = FaultController(self.cluster, self.ledger, Random(1))
+        self.undo_log = UndoLog(self.trail)
+        self.controller = FaultController(self.cluster, self.undo_log, Random(1))
 
     def run(self, test):
         """Return what `test()` returns on the healthy cluster."""
@@ -139,12 +139,12 @@ def test_the_steps_of_a_fault_are_in_order(world):
     async def test():
         begun = await it.controller.begin(Imagined())
         assert it.trail.steps == ["resolve", "enter", "apply", "evidence"]
-        assert it.ledger.open == {1: ("imagined", {"nodes": ("n2",)}, "n2, in imagination")}
+        assert it.undo_log.open == {1: ("imagined", {"nodes": ("n2",)}, "n2, in imagination")}
         return begun, await it.controller.end("imagined")
 
     begun, ended = it.run(test)
     assert it.trail.steps == ["resolve", "enter", "apply", "evidence", "evidence", "undo", "remains", "strike"]
-    assert it.ledger.open == {}
+    assert it.undo_log.open == {}
     assert (begun.nodes, begun.description, begun.evidence) == (("n2",), "n2, in imagination", {"seen": 4})
     assert begun.believed_ms >= 0
     assert len(begun.leaders) == 1
@@ -160,7 +160,7 @@ def test_a_fault_without_a_target_touches_nothing(world):
 
     assert it.run(test) == (Skipped(reason="there is no target"), Skipped(reason="nothing to undo"))
     assert set(it.trail.steps) == {"resolve"}, "again and again, for a while"
-    assert it.ledger.entered == 0
+    assert it.undo_log.entered == 0
 
 
 def test_a_fault_that_could_not_be_applied_is_undone_since_it_may_be_in_force(world):
@@ -169,12 +169,12 @@ def test_a_fault_that_could_not_be_applied_is_undone_since_it_may_be_in_force(wo
     async def test():
         with pytest.raises(EnvironmentFailure, match="apply failed"):
             await it.controller.begin(Imagined())
-        assert list(it.ledger.open) == [1]
+        assert list(it.undo_log.open) == [1]
         return await it.controller.end("imagined")
 
     assert isinstance(it.run(test), Ended)
     assert it.trail.brief() == ["resolve", "enter", "apply", "evidence", "undo", "remains", "strike"]
-    assert it.ledger.open == {}
+    assert it.undo_log.open == {}
 
 
 class NeedsMajority(Imagined):
@@ -194,7 +194,7 @@ def test_a_fault_does_not_begin_again_while_the_cluster_has_not_completed_its_un
 
     assert it.run(test) == Skipped(reason="imagined is not undone yet: a spectre")
     assert it.trail.steps.count("apply") == 1
-    assert it.ledger.open == {}
+    assert it.undo_log.open == {}
 
 
 def test_evidence_is_waited_for_but_not_for_ever(world):
@@ -242,14 +242,14 @@ def test_a_fault_that_may_end_only_if_it_is_proved_continues_until_then(world):
         await it.controller.begin(Imagined())
         early = await it.controller.end("imagined", only_if_proved=True)
         assert "undo" not in it.trail.steps
-        assert list(it.ledger.open) == [1]
+        assert list(it.undo_log.open) == [1]
         it.trail.fails.clear()
         return early, await it.controller.end("imagined", only_if_proved=True)
 
     early, ended = it.run(test)
     assert early == Continued()
     assert ended.evidence
-    assert it.ledger.open == {}
+    assert it.undo_log.open == {}
 
 
 def test_a_fault_that_was_proved_when_it_began_may_end_without_further_evidence(world):
@@ -294,7 +294,7 @@ def test_packets_are_shaped_only_at_nodes_that_the_current_partition_leaves_with
 
 
 @pytest.mark.parametrize(("step", "error"), [("undo", "undo failed"), ("remains", "not undone: a spectre")])
-def test_a_fault_that_could_not_be_undone_stays_in_the_ledger_and_can_be_ended_again(world, step, error):
+def test_a_fault_that_could_not_be_undone_stays_in_the_undo_log_and_can_be_ended_again(world, step, error):
     it = world(step)
 
     async def test():
@@ -302,12 +302,12 @@ def test_a_fault_that_could_not_be_undone_stays_in_the_ledger_and_can_be_ended_a
         for _ in range(2):
             with pytest.raises(EnvironmentFailure, match=error):
                 await it.controller.end("imagined")
-            assert list(it.ledger.open) == [1]
+            assert list(it.undo_log.open) == [1]
         it.trail.fails.clear()
         assert isinstance(await it.controller.end("imagined"), Ended)
 
     it.run(test)
-    assert it.ledger.open == {}
+    assert it.undo_log.open == {}
 
 
 def test_a_fault_that_could_not_be_undone_is_undone_before_the_next_of_its_kind(world):
@@ -320,14 +320,14 @@ def test_a_fault_that_could_not_be_undone_is_undone_before_the_next_of_its_kind(
             await it.controller.end("imagined")
         with pytest.raises(EnvironmentFailure, match="undo failed"):
             await it.controller.begin(Imagined())
-        assert list(it.ledger.open) == [1]
+        assert list(it.undo_log.open) == [1]
         it.trail.fails.clear()
         await it.controller.begin(Imagined())
-        assert list(it.ledger.open) == [2]
+        assert list(it.undo_log.open) == [2]
         await it.controller.end("imagined")
 
     it.run(test)
-    assert it.ledger.open == {}
+    assert it.undo_log.open == {}
 
 
 def test_a_fault_knows_which_nodes_another_one_holds(world):
@@ -392,7 +392,7 @@ def test_every_fault_of_the_simulator_is_applied_proved_and_undone(world, name, 
 
     async def work():
         client = Raft().open_client(it.environment, "n1", 1.0)
-        while it.ledger.entered == 0 or it.ledger.open:
+        while it.undo_log.entered == 0 or it.undo_log.open:
             try:
                 await client.open()
                 await client.write(1, 1)
@@ -414,7 +414,7 @@ def test_every_fault_of_the_simulator_is_applied_proved_and_undone(world, name, 
     begun, ended, problem = it.run(test)
     assert ended.evidence, begun
     assert problem is None
-    assert it.ledger.open == {}
+    assert it.undo_log.open == {}
 
 
 @pytest.mark.parametrize(
@@ -426,6 +426,6 @@ def test_no_fault_is_drawn_while_the_cluster_is_down(tmp_path, completions, now_
     events = [Event(time=0, type=kind, process=0, f="write") for kind in completions]
     world = World(tmp_path, ())
     down = partial(is_down, events, now_s * 10**9)
-    controller = FaultController(world.cluster, world.ledger, Random(1), down)
+    controller = FaultController(world.cluster, world.undo_log, Random(1), down)
     world.run(lambda: controller.begin(Imagined()))
     assert ("apply" in world.trail.steps) == begins

@@ -93,7 +93,7 @@ def test_reclaiming_fails_if_another_engine_answers(
     monkeypatch.setattr("splitbrain.harness.environments.docker.engine.engine_identity", lambda: "THIS")
     with pytest.raises(EnvironmentFailure, match=f"it ran on the engine OTHER, but another one answers: {advice}"):
         reclaimed({"run": "splitbrain-1", "engine": "OTHER", "host": host})
-    for engine in ("THIS", None):  # None: an engine without identity, or an older ledger
+    for engine in ("THIS", None):  # None: an engine without identity, or an older undo log
         assert reclaimed({"run": "splitbrain-1", "engine": engine, "host": host}) == []
 
 
@@ -365,7 +365,7 @@ def test_a_teardown_removes_everything_it_can_before_it_reports_a_failure(
     assert "the engine is busy; `splitbrain heal` removes what is left of splitbrain-" in line
 
 
-def test_an_unconfirmed_request_keeps_the_ledger(echo: System, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unconfirmed_request_keeps_the_undo_log(echo: System, monkeypatch: pytest.MonkeyPatch) -> None:
     """A container created after the teardown would never be removed."""
     from requests.exceptions import ReadTimeout
 

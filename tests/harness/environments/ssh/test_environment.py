@@ -48,7 +48,7 @@ def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return Path("key")
 
 
-def test_paths_in_a_ledger_are_absolute(key: Path, tmp_path: Path) -> None:
+def test_paths_in_an_undo_log_are_absolute(key: Path, tmp_path: Path) -> None:
     access = environment(SshAccess(identity=key, known_hosts=key)).cleanup_record()["access"]
     assert access == {"identity": f"{tmp_path}/key", "known_hosts": f"{tmp_path}/key", "accept_unknown_hosts": False}
 

@@ -14,7 +14,7 @@ from playwright.sync_api import Browser
 
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
-from splitbrain.harness.checks.outcome import Check, DescribedViolation, Failure, failed_check
+from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.report.page.charts import Leadership, Outage, Period
 from splitbrain.harness.report.page.content import build_report
@@ -128,7 +128,7 @@ def test_a_fatal_line_is_marked_and_ends_the_timeline(run: Path) -> None:
 
 
 def test_a_crash_that_decides_the_verdict_comes_before_the_counterexample(run: Path) -> None:
-    crash = Failure("n2 crashed", "panic: oh no", DescribedViolation("a crash", time_ns=15 * SECOND))
+    crash = CheckFailure("n2 crashed", "panic: oh no", DescribedViolation("a crash", time_ns=15 * SECOND))
     write_results(run, {"exits": failed_check([crash]), "linearizable": Check(Verdict.INVALID, "a stale read")})
     content = build_report(run).content
     assert re.findall("<h2>(.*?)[:<]", content.evidence) == ["Check exits failed", "Counterexample"]
