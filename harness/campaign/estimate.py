@@ -18,7 +18,6 @@ from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, read_timeouts
 from splitbrain.harness.run.wrapper import estimate_wall_s
 from splitbrain.harness.stored_runs import catalogue as catalogue
 from splitbrain.harness.stored_runs.jobs import Cell
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import is_simulated_program
 
 _ESTIMATE_SAMPLE_SIZE = 50
@@ -86,12 +85,12 @@ def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstim
     A user who raises the startup or the recovery timeout expects the system to need most of the increase.
     """
     limit = cell.time_limit or 0.0
-    timeouts = read_timeouts(SYSTEMS.find(cell.system), msgspec.structs.asdict(cell))
+    timeouts = read_timeouts(cell.system_class, msgspec.structs.asdict(cell))
     startup_s = max(timeouts.startup_timeout - DEFAULT_TIMEOUTS.startup_timeout, 0)
     recovery_s = max(timeouts.recovery_timeout - DEFAULT_TIMEOUTS.recovery_timeout, 0)
     overhead_s = _GUESSED_OVERHEAD_S + startup_s + recovery_s
     guess = limit / _GUESSED_SIM_SPEED + 1.0 if cell.env == "sim" else estimate_wall_s(cell.env, limit + overhead_s)
-    if is_simulated_program(SYSTEMS.find(cell.system), cell.env):
+    if is_simulated_program(cell.system_class, cell.env):
         rate = fmean(MIXED_RATES) if cell.rate == MIXED else float(cell.rate or Options().rate)
         guess = (
             _GUESSED_PROGRAM_STARTUP_S

@@ -38,7 +38,6 @@ from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety.variables import Occurrence
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import Program
 
@@ -212,7 +211,7 @@ def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]
 
 def _find_caveat(test: Test, events: Sequence[Event]) -> str | None:
     """Return the adapter's warning about the first fault that its system is not meant to tolerate, if any."""
-    system = SYSTEMS.find(test.system)
+    system = test.system_class
     if not issubclass(system, HasCaveats):
         return None
     tuning = test.settings()
@@ -281,7 +280,7 @@ def _check_bypass(
     test: Test, observations: RunObservations, faults: Sequence[FaultRow], events: Sequence[Event]
 ) -> Check | None:
     """Return an unknown row if the clients did not need the nodes. A fault without evidence may have missed them."""
-    if SYSTEMS.find(test.system).buffers_updates or not all(row.proved for row in faults):
+    if test.system_class.buffers_updates or not all(row.proved for row in faults):
         return None
     reason = describe_bypass(test.nodes, observations.downtime, events, test.new_workload().is_update)
     return None if reason is None else Check(Verdict.UNKNOWN, reason)

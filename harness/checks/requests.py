@@ -28,7 +28,6 @@ from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault, list_alternatives
 from splitbrain.harness.nemesis.selection import is_skipped, missing_capabilities, select_layers
 from splitbrain.harness.nemesis.substitution import describe_substitutions
-from splitbrain.harness.systems import SYSTEMS
 
 
 class Requests:
@@ -113,7 +112,7 @@ class Requests:
             return True
         if test.explore or fault.is_triggered:  # a trigger may never fire
             return False
-        lacking = missing_capabilities(SYSTEMS.find(test.system), test.clock, list_layers(test))
+        lacking = missing_capabilities(test.system_class, test.clock, list_layers(test))
         offered = self._observations.offered or ENVIRONMENTS[test.environment].capabilities
         return not (offered - lacking).isdisjoint(fault.capabilities().values())
 
@@ -161,6 +160,6 @@ class Requests:
 
 def list_layers(test: Test) -> list[str]:
     """Return the layers that the test's faults need and its environment has, even if this machine lacks them."""
-    system = SYSTEMS.find(test.system)
+    system = test.system_class
     layers = select_layers(system, test.clock, test.nemesis)
     return sorted(layers) if layers and not ENVIRONMENTS[test.environment].why_no_layers(system.service) else []

@@ -108,7 +108,7 @@ def _run_in_scratch_directory(
     test: Test, terminal: Terminal, on_result: Callable[[Finding], None]
 ) -> tuple[Sequence[Finding], list[str]]:
     """Run the smoke test. Return its findings and, if a step failed, the paths of copies of the nodes' logs."""
-    system_class = SYSTEMS.find(test.system)
+    system_class = test.system_class
     adapter = test.new_system()
     test = settle_timeouts(test, adapter)
     for name, meant in _find_misspelled_names(system_class).items():

@@ -48,7 +48,6 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nemesis.selection import is_included, list_unsupported, missing_capabilities
 from splitbrain.harness.nodes.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.support import declares, find_client_command, find_fixed_nodes
 from splitbrain.harness.workloads import WORKLOADS
@@ -76,7 +75,7 @@ def define(
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
         raise UsageError("; ".join([*errors, *find_seed_problems(seed)]))
-    system, nodes = SYSTEMS.find(test_options.system), _select_nodes(test_options, given)
+    system, nodes = test_options.system_class, _select_nodes(test_options, given)
     if "nodes" in given and test_options.nodes != len(nodes):
         say(f"--nodes {test_options.nodes} is not used: --hosts names {len(nodes)} nodes")
     offered = ask_client(system, values, say)
@@ -160,13 +159,13 @@ def _adopt_recorded_tuning(test: Test, schedule: Schedule) -> Test:
     """Return the test with the settings that were drawn for the run in which the schedule was recorded, if any."""
     if (tuning := recorded_tuning(schedule)) is None or test.system != options.OPTIONS["system"].default:
         return test
-    drawn = SYSTEMS.find(test.system).parse_tuning(tuning)
+    drawn = test.system_class.parse_tuning(tuning)
     return msgspec.structs.replace(test, tuning=format_tuning(test, merge_settings(test, drawn)))
 
 
 def _apply_timeout_options(test: Test, test_options: Options) -> Test:
     """Return the test with the adapter's timeouts, overridden by those of the options."""
-    system = SYSTEMS.find(test.system)
+    system = test.system_class
     given = {name: value for name in Timeouts._fields if (value := getattr(test_options, name)) is not None}
     may_differ = may_assign_timeouts(test.system) or bool(test.explore)
     overridden = tuple(name for name, value in given.items() if may_differ or value != getattr(system, f"{name}_s"))
@@ -180,7 +179,7 @@ def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]
 
     With a single node, faults that need several are omitted. Raises `UsageError` if the user named such a fault.
     """
-    system = SYSTEMS.find(test_options.system)
+    system = test_options.system_class
     is_explicit = test_options.nemesis is not None
     text = DEFAULT if test_options.nemesis is None else test_options.nemesis
     custom = list_adapter_faults(system)
@@ -209,7 +208,7 @@ def _select_faults(test_options: Options, nodes: int) -> tuple[NemesisSpec, ...]
 
 
 def _select_exploration(test_options: Options, given: Collection[str]) -> Exploration | UnsetType:
-    custom = list_adapter_faults(SYSTEMS.find(test_options.system))
+    custom = list_adapter_faults(test_options.system_class)
     if (exploration := parse_exploration(test_options.nemesis or "", custom)) is None:
         return UNSET
     defaults = Options()
@@ -221,14 +220,14 @@ def _list_optional_faults(test_options: Options) -> tuple[str, ...] | UnsetType:
     """Return the value of `Test.optional_faults`."""
     if test_options.nemesis is not None:
         return UNSET
-    unsupported = list_unsupported(SYSTEMS.find(test_options.system), test_options.clock)
+    unsupported = list_unsupported(test_options.system_class, test_options.clock)
     return tuple(name for name in DEFAULT.split(",") if name in unsupported) or UNSET
 
 
 def _select_nodes(test_options: Options, given: Collection[str]) -> tuple[str, ...]:
     """Return the names of the nodes: those of the system or of existing machines, else n1, n2 and so on."""
     count = test_options.nodes if "nodes" in given or test_options.nodes != Options().nodes else None
-    if fixed := find_fixed_nodes(SYSTEMS.find(test_options.system), count):
+    if fixed := find_fixed_nodes(test_options.system_class, count):
         if count not in (None, len(fixed)):
             hint = "leave it out; it only scales one service, to one replica or more"
             raise UsageError(f"--nodes {count}: the nodes are {', '.join(fixed)}; {hint}")

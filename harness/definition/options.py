@@ -29,6 +29,9 @@ from splitbrain.harness.systems import SYSTEMS, find_system_flag
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft_impl.mutants import MUTANTS
 
+if TYPE_CHECKING:
+    from splitbrain.harness.systems.base import System
+
 MAX_NODES: Final = 1000
 MAX_WORKERS: Final = 100_000
 MAX_RATE: Final = 1e6
@@ -216,6 +219,15 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def tested(self) -> str:
         """A description of the system under test, such as `the built-in Raft with bug Q1`."""
         return describe_system(self.system, self.mutant)
+
+    @property
+    def system_class(self) -> type[System]:
+        """The adapter that `system` names. Raises `UsageError` if there is none.
+
+        This imports the adapter, and so may execute the user's code. The user must first confirm the code that a stored
+        record names (`replay.trust`).
+        """
+        return SYSTEMS.find(self.system)
 
 
 class OptionalSettings:

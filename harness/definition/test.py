@@ -156,22 +156,22 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     @property
     def simulates_programs(self) -> bool:
         """Whether the simulator runs the system's commands, instead of its own Raft nodes. Imports the adapter."""
-        return is_simulated_program(SYSTEMS.find(self.system), self.environment)
+        return is_simulated_program(self.system_class, self.environment)
 
     @property
     def has_leader(self) -> bool:
         """Whether the nodes report a leader. Imports the adapter."""
-        return bool(self.client_reports_leader) or SYSTEMS.find(self.system).has_leader
+        return bool(self.client_reports_leader) or self.system_class.has_leader
 
     @property
     def fixed_nodes(self) -> tuple[str, ...]:
         """The nodes, if the system cannot run with others; else an empty tuple. Imports the adapter."""
-        return find_fixed_nodes(SYSTEMS.find(self.system), len(self.nodes))
+        return find_fixed_nodes(self.system_class, len(self.nodes))
 
     @property
     def client_command(self) -> ClientCommand | None:
         """The command of the clients, if they are processes. Imports the adapter."""
-        return find_client_command(SYSTEMS.find(self.system), self.client or None)
+        return find_client_command(self.system_class, self.client or None)
 
     @property
     def as_requested(self) -> Test:
@@ -236,7 +236,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         """Return whether the user or the adapter has asked for the fault, or for a profile that needs it."""
         is_named = any(spec.named and spec.name == name for spec in self.as_requested.nemesis)
         is_needed = self.names_profile and (name,) in profiles.list_needs(str(self.profile))
-        return is_named or is_needed or is_included(name, SYSTEMS.find(self.system), self.clock)
+        return is_named or is_needed or is_included(name, self.system_class, self.clock)
 
     @property
     def names_profile(self) -> bool:
@@ -275,7 +275,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     def new_system(self, clock_base: str = "monotonic") -> System:
         """Return a new adapter with the test's mutant, settings and workload calls. Raises `UsageError`."""
-        system = SYSTEMS.find(self.system)(mutant=self.mutant, clock_base=clock_base, tuning=self.settings())
+        system = self.system_class(mutant=self.mutant, clock_base=clock_base, tuning=self.settings())
         vars(system)[SEED_ATTRIBUTE] = self.seed
         system.workload_calls = WORKLOADS.find(self.workload).calls
         if (command := self.client_command) is not None:
@@ -288,7 +288,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     def new_workload(self) -> Workload:
         """Return a new workload, configured with the system's kind of versions and with what it promises."""
-        workload, system = WORKLOADS.find(self.workload)(), SYSTEMS.find(self.system)
+        workload, system = WORKLOADS.find(self.workload)(), self.system_class
         workload.versions = system.versions
         if self.consistency:
             workload.consistency = self.consistency
@@ -298,14 +298,14 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     def settings(self) -> Mapping[str, str | int]:
         """Return the system settings that `tuning` selects, by name. Raises `UsageError`."""
-        system = SYSTEMS.find(self.system)
+        system = self.system_class
         if self.tuning == options.RANDOM_TUNING:
             return system.draw_tuning(Random(f"{self.seed}/tuning"), self.concurrency)
         return system.parse_tuning(self.tuning)
 
     def spellings(self) -> Spellings:
         """Return the equivalent spellings of the test's system, workload and tuning. Imports the code that it names."""
-        system, workloads = SYSTEMS.find(self.system), WORKLOADS.equivalent_names(self.workload)
+        system, workloads = self.system_class, WORKLOADS.equivalent_names(self.workload)
         is_default = any(name in workloads for name in system.workloads[:1])
         return Spellings(
             SYSTEMS.equivalent_names(self.system),
@@ -351,7 +351,7 @@ def merge_settings(test: Test, drawn: presets.Settings) -> presets.Settings:
 
 def format_tuning(test: Test, settings: presets.Settings) -> str | None:
     """Return the value of `--tuning` that selects these settings of the test's system."""
-    known = SYSTEMS.find(test.system).settings
+    known = test.system_class.settings
     pairs = (f"{name if name in known else name.replace('_', '-')}={value}" for name, value in settings.items())
     return ",".join(pairs) or None
 

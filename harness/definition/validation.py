@@ -37,7 +37,7 @@ from splitbrain.harness.nemesis.scenario import (
     parse_scenario,
 )
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.systems import SYSTEMS, can_simulate
+from splitbrain.harness.systems import can_simulate
 from splitbrain.harness.systems.support import declares
 from splitbrain.harness.workloads import WORKLOADS, is_served
 from splitbrain.harness.workloads.pace import MIN_WRITERS
@@ -51,7 +51,7 @@ def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
     """
     errors = options.find_option_problems(collect_plain_options(test), test.environment)
     may_import = not errors and (runs_own_code or not user_code_flags(test.system, test.workload))
-    custom = list_adapter_faults(SYSTEMS.find(test.system)) if may_import else None
+    custom = list_adapter_faults(test.system_class) if may_import else None
     errors += [*_find_number_problems(test), *find_seed_problems(test.seed)]
     if test.scenario is not UNSET:
         parse_scenario(test.scenario, custom)  # first, because its message names the step
@@ -93,7 +93,7 @@ def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> It
             yield f"--nemesis {short(format_nemesis([spec]))}: only the profile mix injects it; add mix, or omit it"
     if custom is not None:
         yield from profiles.find_name_problems(test.explore, [*FAULTS, *custom])
-        system = SYSTEMS.find(test.system)
+        system = test.system_class
         for name in sorted({*system.exclude_faults} - {*FAULTS, *custom}):
             yield f"--system {system.name}: exclude_faults: unknown fault {short(name)}; see `splitbrain nemesis`"
 
@@ -121,7 +121,7 @@ def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[s
 
 def _find_support_problems(test: Test) -> list[str]:
     """Return a message for each workload, operation, mutant or setting of the test that is not supported."""
-    system, workload = SYSTEMS.find(test.system), WORKLOADS.find(test.workload)
+    system, workload = test.system_class, WORKLOADS.find(test.workload)
     if not hasattr(workload, "calls"):
         return [f"--workload {workload.name}: its class has no `calls`; list the methods that a client must have"]
     errors = []

@@ -22,7 +22,6 @@ from splitbrain.harness.definition.test import (
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.option import Exploration, NemesisSpec
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.faults import list_custom_faults
 
 
@@ -69,7 +68,7 @@ def _explore(test: Test, exploration: Exploration) -> Test:
     if asked.profile == profiles.MIX:
         has_preset = _is_simulated_raft(test)
         return replace(_apply_preset(drawn, presets.select_preset(turn)) if has_preset else drawn, variation=asked)
-    custom = list_custom_faults(SYSTEMS.find(test.system))
+    custom = list_custom_faults(test.system_class)
     names = situation.select(*(name for name in profiles.list_episode_faults(asked.profile) if name not in custom))
     intervals = {spec.name: spec.interval_s for spec in specs}
     drawn = replace(drawn, nemesis=tuple(NemesisSpec(name, {}, intervals[name], named=False) for name in names))
@@ -108,7 +107,7 @@ def _apply_load(test: Test, asked: Variation, given: Sequence[str]) -> Test:
 
 def _allow_retries(test: Test, asked: Variation) -> Test:
     """Return the test with a longer operation timeout, unless the user or the adapter's instance may choose it."""
-    replace, system = msgspec.structs.replace, SYSTEMS.find(test.system)
+    replace, system = msgspec.structs.replace, test.system_class
     is_chosen = "operation_timeout" in test.timeout_options or may_assign_timeouts(test.system)
     timeout_s = profiles.NESTED_OPERATION_TIMEOUT_S
     if is_chosen or not isinstance(system.operation_timeout_s, int | float) or test.operation_timeout_s >= timeout_s:
@@ -122,7 +121,7 @@ def _allow_retries(test: Test, asked: Variation) -> Test:
 
 def _draw_stress(test: Test, profile: str) -> str | None:
     """Return the test's tuning, in most runs together with the adapter's settings that make rare events frequent."""
-    system, random = SYSTEMS.find(test.system), Random(f"{test.seed}/stress")
+    system, random = test.system_class, Random(f"{test.seed}/stress")
     is_stressed = random.random() < profiles.STRESS_SHARE or profile in profiles.POINT_PROFILES
     if test.tuning == options.RANDOM_TUNING or not is_stressed:
         return test.tuning
@@ -161,7 +160,7 @@ def follows_from_seed(test: Test) -> bool:
 
 def find_situation(test: Test) -> profiles.Situation:
     """Return what exploration has to work with, as far as that is known before the nodes start."""
-    system, specs = SYSTEMS.find(test.system), test.as_requested.nemesis
+    system, specs = test.system_class, test.as_requested.nemesis
     names = [*system.exclude_faults, *(test.explore or Exploration()).excluded]
     excluded = profiles.list_excluded_faults(names, list_custom_faults(system))
     faults = [spec.name for spec in specs if spec.named or spec.name not in excluded]
@@ -175,6 +174,6 @@ def list_unexplored(test: Test) -> dict[str, str]:
     if not test.explore:
         return {}
     situation = find_situation(test)
-    excluded = [name for name in SYSTEMS.find(test.system).exclude_faults if name not in situation.faults]
+    excluded = [name for name in test.system_class.exclude_faults if name not in situation.faults]
     skipped = dict.fromkeys(excluded, "the adapter lists it in `exclude_faults`")
     return skipped | profiles.describe_impossible(profiles.list_requested(test.explore), situation)

@@ -133,7 +133,7 @@ def _require_faults(
 def require_possible(test: Test) -> None:
     """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
     _require_environment(test)
-    if is_simulated_program(SYSTEMS.find(test.system), test.environment):
+    if is_simulated_program(test.system_class, test.environment):
         _require_simulated_programs(test.system)
     if test.environment == "ssh":
         ssh_access(test)
@@ -146,7 +146,7 @@ def _require_environment(test: Test) -> None:
         raise UsageError(f"{test.system}: a Compose project needs Docker: {reason}")
     if test.environment == "sim" and test.client_command is not None:
         raise UsageError("--env sim: a client process needs real nodes; choose docker, local, ssh or attach")
-    if test.fixed_nodes and test.client_command is None and not declares(SYSTEMS.find(test.system), "client"):
+    if test.fixed_nodes and test.client_command is None and not declares(test.system_class, "client"):
         raise UsageError(f"{test.system}: there is no client; add `client` to x-splitbrain, or give --client COMMAND")
 
 
@@ -177,7 +177,7 @@ def list_simulated_kinds(test: Test, names: Iterable[str]) -> set[tuple[str, str
 
     A fault that has no kinds gets an empty one.
     """
-    system, limits, kinds = SYSTEMS.find(test.system), find_simulator_limits(test), set[tuple[str, str]]()
+    system, limits, kinds = test.system_class, find_simulator_limits(test), set[tuple[str, str]]()
     for name in names:
         alone = replace(test, nemesis=(NemesisSpec(name, {}, interval_s=1.0),), optional_faults=())
         with suppress(UsageError):  # none of its kinds is possible

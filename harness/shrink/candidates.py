@@ -19,7 +19,6 @@ from splitbrain.harness.nemesis.fault import find_target
 from splitbrain.harness.nemesis.faults.events import COMMON_EVENT
 from splitbrain.harness.nemesis.targets import LEADER, LEADER_OPTIONS
 from splitbrain.harness.shrink.variants import MS, clear_targets, is_closing, limit_ns, with_faults
-from splitbrain.harness.systems import SYSTEMS
 
 MIN_NODES = 3
 """Two nodes would often suffice, but then any fault removes the majority, which makes the example less convincing."""
@@ -75,7 +74,7 @@ def generate_program_candidate(test: Test, at_ns: int | None, number: int, rando
         windows, end_ns = [], min((1 + number) * 1000 * MS, limit_ns(test))
     elif is_simple:
         window = _move_to_start(_choose_suspect(transient, at_ns, number - 1, random), limit_ns(test), random)
-        has_leader = SYSTEMS.find(test.system).has_leader
+        has_leader = test.system_class.has_leader
         windows = [_aim_at_leader(window) if has_leader and random.random() < 0.7 else window]
         end_ns = (window.end_ns or 0) + random.choice((700, 1000, 1500)) * MS
     else:

@@ -16,7 +16,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
-from splitbrain.harness.systems import SYSTEMS, choose_system
+from splitbrain.harness.systems import choose_system
 from splitbrain.harness.systems.names import join_compose_files
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
@@ -55,7 +55,7 @@ def define_case(
         raise UsageError(f"scenario: {error}; give a list of steps, or the path of a file") from error
     try:
         options = msgspec.convert({**DEFAULTS, **overrides}, Options)
-        if "env" not in overrides and SYSTEMS.find(options.system).list_fixed_nodes():
+        if "env" not in overrides and options.system_class.list_fixed_nodes():
             options = msgspec.structs.replace(options, env="docker")
     except msgspec.ValidationError as error:
         raise UsageError(str(error).replace(" - at `$.", " for `")) from error

@@ -33,7 +33,6 @@ from splitbrain.harness.run.wrapper import Inspected, Inspection, Wrapper
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.store import ARTEFACT, CLIENT_LOG, DEFINITION, RESULTS, RunDirectory, Say, save
 from splitbrain.harness.stored_runs.logs import list_logs
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.checks import sum_check_timeouts
 from splitbrain.harness.vm import machine, mailbox
 from splitbrain.harness.vm.contents import Contents
@@ -98,7 +97,7 @@ def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = 
     needs = survey(normalized := normalize(test))
     image = ensure_image(needs, say)
     patience_s = test.time_limit_s + 2 * sum(test.timeouts) + test.check_limit_s + estimate_longest_round_s(test.steps)
-    patience_s += sum_check_timeouts(SYSTEMS.find(test.system))
+    patience_s += sum_check_timeouts(test.system_class)
     job = mailbox.Job(normalized, needs.directory, needs.variables, patience_s)
     passed = ", ".join(needs.variables) or "none"
     say(f"{test.name}, seed {test.seed}: {test.time_limit_s:g} s; of the shell's variables, it gets {passed}")

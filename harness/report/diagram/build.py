@@ -30,7 +30,6 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import MAX_INTEGER
 from splitbrain.harness.store import HISTORY, RunDirectory
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, load_results, read_events
-from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import has_built_in_nodes
 from splitbrain.harness.timeline import build as timeline
 
@@ -48,7 +47,7 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
     results, check = load_results(run).with_failure_first(signature), signature.checker
     liveness = convert_or_none(results.checks[check].violation, LivenessViolation)
     last_ns = _find_end_ns(run, results, check, liveness)
-    has_programs = not has_built_in_nodes(SYSTEMS.find(test.system))
+    has_programs = not has_built_in_nodes(test.system_class)
     earlier = timeline.find_earlier_violations(results, check)
     times_ns = {name: _to_ns(entry.time_s) for name, entry in earlier.items() if _to_ns(entry.time_s) < last_ns}
     recording = _record(test, digest, [*times_ns.values(), last_ns])
