@@ -101,7 +101,8 @@ class OpenRegistry(Registry[type[T]]):
         """Return all names for the class in its file or module: `kv.py:Kv`, and `kv.py` if it is the only class."""
         if not self.is_user_code(name):
             return (name,)
-        cls, location = self.find(name), name.partition(":")[0]
+        cls = self.find(name)
+        location = name.partition(":")[0]
         module = _load_module(location)
         names = [f"{location}:{attribute}" for attribute, value in vars(module).items() if value is cls]
         is_only = self.is_user_code(location) and list(self._find_subclasses(module).values()) == [cls]

@@ -81,7 +81,8 @@ def audit_campaign(campaign: CampaignDirectory, before_summary: bool = False) ->
 def _find_problem(record: RunRecord, definition: Definition, jobs: Mapping[str, Job]) -> str | None:
     """Return an error message if a run's files are damaged or missing, or it does not belong to this campaign."""
     key, attempt = parse_run_name(record.run.name)
-    job, assignment = jobs.get(key), record.assignment
+    job = jobs.get(key)
+    assignment = record.assignment
     if job is None:
         return "not in the plan"
     if assignment is None:

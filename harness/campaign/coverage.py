@@ -81,7 +81,8 @@ class PointProgress:
     def __init__(self, cells: Iterable[Cell]) -> None:
         self._missing_runs = Counter({cell: len(list_profiles(cell)) for cell in cells})
         self._rotation = self._missing_runs.total()
-        self._seen, self._hit = set[tuple[str, str]](), set[tuple[str, str]]()
+        self._seen = set[tuple[str, str]]()
+        self._hit = set[tuple[str, str]]()
         self._idle_runs = 0
 
     def add(self, row: Row) -> None:

@@ -201,7 +201,8 @@ class CampaignDirectory:
 
     def create_run_directory(self, job: Job, began: float, definition: Definition) -> tuple[Path, Assignment]:
         """Create the directory for the next attempt at a job, atomically with its `job.json` and `check.state`."""
-        attempt, path = 1, self.path / job.key
+        attempt = 1
+        path = self.path / job.key
         while os.path.lexists(path):
             attempt += 1
             path = self.path / f"{job.key}.{attempt}"
@@ -297,12 +298,14 @@ def _compare_with_plan(definition: Definition) -> str | None:
         return "it has a budget for the store, which only the file of a plan may have"
     if any(index > count for index, count in (definition.shard, *definition.parts)):
         return "no such shard"
-    cells, expected = set(definition.cells), set(expand_cells(plan))
+    cells = set(definition.cells)
+    expected = set(expand_cells(plan))
     duplicates = len(cells) < len(definition.cells)
     # Only the machine that created the campaign knows how `auto` and a system's default workload were resolved.
     for axis, placeholder in (("env", "auto"), ("workload", NONE)):
         if placeholder in getattr(plan.axes, axis):
-            cells, expected = _blank_axis(cells, axis), _blank_axis(expected, axis)
+            cells = _blank_axis(cells, axis)
+            expected = _blank_axis(expected, axis)
     if plan.axes.nodes == [OPTIONS["nodes"].default] and any(map(SYSTEMS.is_user_code, plan.axes.system)):
         cells, expected = _blank_axis(cells, "nodes"), _blank_axis(expected, "nodes")  # a Compose file has its own
     if duplicates or cells != expected:

@@ -223,11 +223,13 @@ def _infer_entry(campaign: CampaignDirectory, runs: Sequence[Path]) -> CampaignE
 
     Return None if neither gives a campaign's name and there is no `campaign.json`.
     """
-    name, began = campaign.name, None
+    name = campaign.name
+    began = None
     for run in runs:
         with suppress(BadRecord):
             assignment = load_assignment(run)
-            name, began = assignment.campaign, assignment.began
+            name = assignment.campaign
+            began = assignment.began
             break
     match = re.fullmatch(_CAMPAIGN_NAME_PATTERN, name)
     if match is None and not os.path.lexists(campaign.path / CAMPAIGN_FILE):
@@ -272,7 +274,8 @@ def _diff_settings(
 ) -> Iterator[tuple[str, Any, Any]]:
     """Yield the path, the old and the new value of each setting that differs."""
     for name in dict.fromkeys([*before, *after]):
-        old, new = before.get(name), after.get(name)
+        old = before.get(name)
+        new = after.get(name)
         if isinstance(old, Mapping) and isinstance(new, Mapping):
             yield from _diff_settings(old, new, f"{prefix}{name}.")
         elif old != new:

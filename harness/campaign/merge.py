@@ -166,7 +166,8 @@ def _get_row(record: RunRecord) -> Row:
 
 def _copy_run(draft: CampaignDirectory, record: RunRecord) -> None:
     """Copy a run into the merged campaign, and update the campaign name in its `job.json` and `row.json`."""
-    path, name = draft.path / record.job, draft.name
+    path = draft.path / record.job
+    name = draft.name
     assert record.assignment is not None, "a run with a row has an assignment"
     _copy_directory(record.run, path)
     save(path / "job.json", msgspec.structs.replace(record.assignment, campaign=name, attempt=1))

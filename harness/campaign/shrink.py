@@ -85,14 +85,16 @@ def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, s
 
     Return the part of the budget that it took, or all of `budget_s` if there is no shrunk run.
     """
-    shrunk_directory, cell = run / SHRUNK, failure.example.cell
+    shrunk_directory = run / SHRUNK
+    cell = failure.example.cell
     _delete_shrunk(shrunk_directory)
     arguments = ["shrink", str(run), "--directory", str(shrunk_directory)]
     arguments += ["--signature", str(failure.signature)] if failure.signature else []
     arguments += shlex.split(" ".join(user_code_flags(cell.system, cell.workload or "")))
     if _is_shrunk_in_simulator(cell):
         arguments += ["--budget", str(budget_s)]
-        timeout_s, where = budget_s * _MAX_WALL_TO_CPU_RATIO + 60, "in the simulator"
+        timeout_s = budget_s * _MAX_WALL_TO_CPU_RATIO + 60
+        where = "in the simulator"
     else:
         arguments += ["--wall", str(budget_s), *to_arguments(sensitive_settings(cell))]
         timeout_s, where = budget_s + plan.choose_run_wall_s(0), "on fresh clusters"  # its last run may begin late

@@ -9,7 +9,10 @@ import msgspec
 
 from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 
-FAULT, PROFILE, LAYER, POINT = "fault", "profile", "layer", "point"
+FAULT = "fault"
+PROFILE = "profile"
+LAYER = "layer"
+POINT = "point"
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -63,7 +66,8 @@ def is_rename_or_deletion(point: str) -> bool:
 
 def sum_point_rows(rows: Iterable[PointRow]) -> list[PointRow]:
     """Return one row for each point, with the totals of its rows."""
-    seen, hit = Counter[str](), Counter[str]()
+    seen = Counter[str]()
+    hit = Counter[str]()
     for row in rows:
         seen[row.point] += row.seen
         hit[row.point] += row.hit

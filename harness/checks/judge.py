@@ -235,7 +235,8 @@ def _list_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]
 
 def _check_completeness(test: Test, observations: RunObservations, checks: Mapping[str, Check]) -> dict[str, Check]:
     """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
-    rows, rounds = {}, observations.rounds
+    rows = {}
+    rounds = observations.rounds
     is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
     if observations.ended_early_ns is not None and not is_invalid:
         cause = "the run ended early because of a violation that the complete history does not confirm"
@@ -290,7 +291,8 @@ def _check_cluster(
     test: Test, observations: RunObservations, events: Sequence[Event], exits: Sequence[Exit]
 ) -> dict[str, Check]:
     """Return the rows of recovery, exits, logs and the custom checks. An outside kill leaves recovery untested."""
-    policy, patterns = observations.exit_policy, observations.fatal_log_patterns
+    policy = observations.exit_policy
+    patterns = observations.fatal_log_patterns
     if observations.interference is None and (external_exits := policy.find_external(exits)):
         observations = msgspec.structs.replace(observations, interference=str(external_exits[0]))
     checks = {"recovery": check_recovery(test, observations, events)}

@@ -90,7 +90,8 @@ def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[E
     streak_ns = 0
     for event in completions:
         if is_answer(event) or str(event.error).endswith(_NON_STALL_ERRORS):
-            failed, streak_ns = [], 0
+            failed = []
+            streak_ns = 0
             continue
         streak_ns += min(event.time - failed[-1].time, _MAX_COUNTED_GAP_NS) if failed else 0
         failed.append(event)
@@ -101,7 +102,8 @@ def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[E
 
 def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_event: str) -> LivenessViolation:
     """Return the violation for a cluster that did not become healthy. `last_event` completes "after the last ..."."""
-    rule, joined = f"liveness the cluster was not healthy s after the last {last_event}", Problem.combine([problem])
+    rule = f"liveness the cluster was not healthy s after the last {last_event}"
+    joined = Problem.combine([problem])
     # Waiting longer does not help a node that has exited, and the runner may not have waited for the whole limit.
     when, hint = ("After", "") if joined.endings else (f"{limit_s:g} s after", f" {RECOVERY_HINT}")
     return _build_liveness_violation(
@@ -182,7 +184,8 @@ def crash_violation(crash: Exit) -> DescribedViolation:
     The rule includes the exit code, unless it is that of an uncaught exception. From the last log line it includes only
     the exception class.
     """
-    rule, ending = "a node exited by itself", crash.ending
+    rule = "a node exited by itself"
+    ending = crash.ending
     code = "" if ending.code == _UNCAUGHT_EXCEPTION else f" with code {ending.code}"
     legacy_rule = f"{rule} {without_details(ending.words or '')}".strip()
     return DescribedViolation(

@@ -95,7 +95,9 @@ def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> I
     from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap, is_gap_marker
 
     expressions = [re.compile(pattern) for pattern in dict.fromkeys(patterns)]
-    number, position, is_output = 1, 0, name.endswith("/node.log")
+    number = 1
+    position = 0
+    is_output = name.endswith("/node.log")
     with (run / name).open("rb") as file:
         file.seek(HEAD_BYTES)
         gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))

@@ -92,7 +92,8 @@ def check_exits(
 
 def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> CheckFailure:
     """Return the failure for a crash signal or a panic. Log lines vary too much to be part of its signature."""
-    cause, rule = _choose_cause(crash, patterns), format_crash_rule(str(crash.crash_signal))
+    cause = _choose_cause(crash, patterns)
+    rule = format_crash_rule(str(crash.crash_signal))
     if (panic := crash.ending.panic) is not None:
         cause = panic.message
         exception = format_exception_suffix(panic.message) if panic.kind.endswith("exception") else ""

@@ -41,7 +41,8 @@ def name_point(checks: Mapping[str, Check], faults: Sequence[FaultRow], rounds: 
     begin_s = rounds[-2].end if len(rounds) > 1 else 0
     if (row := next((row for row in reversed(faults) if row.point and row.begin >= begin_s), None)) is None:
         return dict(checks)
-    point, fault = row.point, row.asked.partition(f":{AT}=")[0]
+    point = row.point
+    fault = row.asked.partition(f":{AT}=")[0]
     assert point
 
     def locate(violation: AnyViolation) -> AnyViolation:

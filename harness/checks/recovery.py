@@ -68,7 +68,8 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
 
 def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> Iterator[tuple[int, Check]]:
     """Yield each failure to serve with its time: under lasting faults, in the final phase, and in a stall."""
-    limit_s, last_event = test.recovery_limit_s, "fault was healed" if test.nemesis else "operation"
+    limit_s = test.recovery_limit_s
+    last_event = "fault was healed" if test.nemesis else "operation"
     if keys := observations.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
         yield observations.lasting_end_ns, _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting))

@@ -36,7 +36,9 @@ class Requests:
     def __init__(
         self, test: Test, observations: RunObservations, faults: Sequence[FaultRow], events: Sequence[Event]
     ) -> None:
-        self._test, self._observations, self._events = test, observations, events
+        self._test = test
+        self._observations = observations
+        self._events = events
         # A fault that the user has named needs evidence, whatever the program does.
         unused = {name: reason for name, reason in observations.unused.items() if not test.names_fault(name)}
         self.faults = [row for row in faults if row.fault not in unused or row.proved or row.trouble or row.lost]
@@ -54,7 +56,8 @@ class Requests:
         self.rows = [row if row.count or row.skipped else replace(row, skipped=self.check.reason) for row in rows]
 
     def _check(self, rows: Sequence[Request]) -> Check:
-        test, faults = self._test, self.faults
+        test = self._test
+        faults = self.faults
         names = [*{spec.name: None for spec in test.nemesis if not is_skipped(spec.name, self.skipped)}]
         if test.profile and test.has_rounds and (faults or self._unused):  # episodes use only some of the faults
             names = [*{row.fault: None for row in faults}]
@@ -80,7 +83,8 @@ class Requests:
 
     def _list_faults(self) -> Iterator[Request]:
         """Yield the items of `--nemesis`, and then the faults and kinds that were left out."""
-        test, specs = self._test, self._test.as_requested.nemesis
+        test = self._test
+        specs = self._test.as_requested.nemesis
         for spec in specs:
             # Other faults of the same type do not stand in for one with options.
             given = spec.given if test.explore or spec in list_alternatives(specs) else {}
@@ -107,7 +111,8 @@ class Requests:
 
     def _is_required(self, spec: NemesisSpec) -> bool:
         """Return whether the user has named the fault, or `all` would inject it on a machine that lacks nothing."""
-        test, fault = self._test, fault_type(spec.name)
+        test = self._test
+        fault = fault_type(spec.name)
         if spec.named and spec.name not in (test.optional_faults or ()):
             return True
         if test.explore or fault.is_triggered:  # a trigger may never fire
@@ -123,7 +128,9 @@ class Requests:
         test = self._test
         if not test.explore or test.profile is None:
             return
-        own, named, situation = self._describe_profile(test.profile), test.explore.profiles, find_situation(test)
+        own = self._describe_profile(test.profile)
+        named = test.explore.profiles
+        situation = find_situation(test)
         happened = {own.name: own}
         if not own.count:
             is_replaced = f"{PROFILE} {own.name}" in self.skipped
@@ -139,13 +146,18 @@ class Requests:
 
     def _describe_profile(self, name: str) -> Request:
         """Return what shows that the seed's profile was tested, or why it was not."""
-        observations, skipped = self._observations, self.skipped.get(f"{PROFILE} {name}", "")
+        observations = self._observations
+        skipped = self.skipped.get(f"{PROFILE} {name}", "")
         if name in profiles.POINT_PROFILES:
-            count, unit, skipped = observations.hits, "crashes at points", skipped or "no episode reached a point"
+            count = observations.hits
+            unit = "crashes at points"
+            skipped = skipped or "no episode reached a point"
         elif name == profiles.LOAD:
-            count, unit = sum(map(is_answer, self._events)), "answered operations"
+            count = sum(map(is_answer, self._events))
+            unit = "answered operations"
         else:
-            count, unit = 0 if skipped else len(self._counted), "faults with evidence"
+            count = 0 if skipped else len(self._counted)
+            unit = "faults with evidence"
             skipped = skipped or "; ".join(self._unused.values())
         return Request(PROFILE, name, False, 1, f"{count} {unit}") if count else Request(PROFILE, name, skipped=skipped)
 

@@ -91,7 +91,8 @@ def _run_coroutine(coroutine: Coroutine[Any, Any, None]) -> None:
 
 def _reclaim_resources(log: AbandonedLog, say: Say) -> None:
     """Let the run's environment remove what is left of it. Raises `EnvironmentFailure`."""
-    run, shutdowns = log.run, [e for e in log.active_faults if e.fault == ShutdownFault.name and _is_built_in(e)]
+    run = log.run
+    shutdowns = [e for e in log.active_faults if e.fault == ShutdownFault.name and _is_built_in(e)]
     environment = ENVIRONMENTS.get(run.environment)
     if environment is None:
         raise EnvironmentFailure(

@@ -115,7 +115,8 @@ class FileUndoLog:
 
     def record_fault(self, fault: str, resolved: Mapping[str, object], description: str) -> int:
         """Durably record a fault and return its number. Raises `EnvironmentFailure` if the file cannot be written."""
-        number, self._next_number = self._next_number, self._next_number + 1
+        number = self._next_number
+        self._next_number = self._next_number + 1
         try:
             self._write(FaultEntry(number, fault, description, resolved))
         except OSError as error:
@@ -129,7 +130,8 @@ class FileUndoLog:
 
     def close(self, clean: bool) -> None:
         """Close the undo log, and remove it if the run has cleaned up. Nothing can be written afterwards."""
-        descriptor, self._descriptor = self._descriptor, -1
+        descriptor = self._descriptor
+        self._descriptor = -1
         with suppress(OSError):  # `heal` will find it, with nothing to do
             if clean:
                 self.path.unlink(missing_ok=True)

@@ -52,7 +52,8 @@ class ClientPool:
 
     async def ask_status(self, environment: Connections, node: Node, timeout_s: float) -> object:
         """Return the client's reply to `status`; None if there is none."""
-        client, last_failure = self.open_client(environment, node, timeout_s), self.last_failure
+        client = self.open_client(environment, node, timeout_s)
+        last_failure = self.last_failure
         try:
             await client.open(is_node_up=False)
             status = await client.call("status")
@@ -80,7 +81,8 @@ class ClientPool:
         process = ClientProcess(launch, self._logs[node].append, self._note_retraction)
         self._processes = {other for other in self._processes if other.problem is None or not other.exited.done()}
         self._processes.add(process)
-        limit_s, began_s = self._get_startup_timeout_s(), time.monotonic()
+        limit_s = self._get_startup_timeout_s()
+        began_s = time.monotonic()
         if self._first_start_s is not None:
             limit_s = max(_MIN_RESTART_S, _RESTART_FACTOR * self._first_start_s)
         try:
@@ -136,7 +138,11 @@ class PooledClient:
     def __init__(
         self, pool: ClientPool, idle: list[ClientProcess], plan: Callable[[], Launch], node: Node, timeout_s: float
     ) -> None:
-        self._pool, self._idle, self._plan, self._node, self._timeout_s = pool, idle, plan, node, timeout_s
+        self._pool = pool
+        self._idle = idle
+        self._plan = plan
+        self._node = node
+        self._timeout_s = timeout_s
         self._process: ClientProcess | None = None
         self._lock = asyncio.Lock()  # a custom workload may overlap the calls of one client
 
@@ -161,7 +167,8 @@ class PooledClient:
 
     async def _call(self, operation: str, *arguments: object) -> object:
         """Send a request, or emulate a missing operation with `read` and `cas`, as for a Python client."""
-        process, pool = self._process, self._pool
+        process = self._process
+        pool = self._pool
         if process is None or not process.is_idle:
             raise Definite("the client is gone")
         if operation not in process.operations:
@@ -179,7 +186,8 @@ class PooledClient:
             raise
 
     def close(self) -> None:
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None and process.is_idle:
             self._idle.append(process)
         elif process is not None:

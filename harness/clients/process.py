@@ -88,7 +88,9 @@ class ClientProcess(asyncio.SubprocessProtocol):
         self.last_line = ""
         self._loop = asyncio.get_running_loop()
         self.exited = self._loop.create_future()
-        self._launch, self._log, self._on_retraction = launch, log, on_retraction
+        self._launch = launch
+        self._log = log
+        self._on_retraction = on_retraction
         self._transport: asyncio.SubprocessTransport | None = None
         self._awaited: asyncio.Future[Any] | None = None
         self._is_closing = False
@@ -227,7 +229,8 @@ class ClientProcess(asyncio.SubprocessProtocol):
 
     def _accept(self, message: Ready | _Reply) -> None:
         """Pass on the message that is awaited. Raises ValueError for any other."""
-        awaited, last = self._awaited, self._last_reply
+        awaited = self._awaited
+        last = self._last_reply
         if isinstance(message, _Reply):
             if last is not None and message.id <= last.id:
                 # The first reply is in the history already. Only `info` is true whatever follows.

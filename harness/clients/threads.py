@@ -75,7 +75,8 @@ class ThreadQueue(Generic[T]):
     def put(self, item: T) -> None:
         with self._lock:
             self._items.append(item)
-            must_wake, self._is_waiting = self._is_waiting, False
+            must_wake = self._is_waiting
+            self._is_waiting = False
         if must_wake:
             self._wake_queue.add(self._signal.release)
 
@@ -173,7 +174,8 @@ class ReplyTimer:
         """Return the reply's result, or raise its exception; `TimeoutError` at `deadline_s` on the loop's clock."""
         if self._reply is not None:  # a custom workload may overlap the calls of one client
             return await ReplyTimer().wait(reply, deadline_s)
-        self._reply, self._deadline_s = reply, deadline_s
+        self._reply = reply
+        self._deadline_s = deadline_s
         if self._timer is None or deadline_s < self._timer.when():
             self._set_timer()
         try:
@@ -350,19 +352,25 @@ class TimedCoroutine:
             except StopIteration as end:
                 return end.value
             finally:
-                now_s, self._step_began_s = time.monotonic(), None
-                self._longest_s, self._took_s = max(self._longest_s, now_s - step_s), now_s - began_s
+                now_s = time.monotonic()
+                self._step_began_s = None
+                self._longest_s = max(self._longest_s, now_s - step_s)
+                self._took_s = now_s - began_s
             try:
-                value, resume = (yield waits_for), coroutine.send
+                value = yield waits_for
+                resume = coroutine.send
             except BaseException as error:  # noqa: BLE001 - passed on to the coroutine
-                value, resume = error, coroutine.throw
+                value = error
+                resume = coroutine.throw
 
     def blocked_s(self) -> float:
         """Return the call's longest step so far, even one in progress; 0 if it is too short to count as blocking."""
-        longest_s, took_s = self._longest_s, self._took_s
+        longest_s = self._longest_s
+        took_s = self._took_s
         if (step_s := self._step_began_s) is not None and self._began_s is not None:
             now_s = time.monotonic()
-            longest_s, took_s = max(longest_s, now_s - step_s), now_s - self._began_s
+            longest_s = max(longest_s, now_s - step_s)
+            took_s = now_s - self._began_s
         return longest_s if longest_s >= max(_MIN_BLOCKING_S, min(took_s / 2, _ALWAYS_BLOCKING_S)) else 0.0
 
 
@@ -423,7 +431,8 @@ class ClientLoops:
         asyncio has no exception class for this, so its message has to be matched.
         """
         if self.are_apart and isinstance(error, RuntimeError) and ("loop" in str(error) or "a task" in str(error)):
-            self.are_apart, self._must_share = False, True
+            self.are_apart = False
+            self._must_share = True
 
     def close(self, close: Callable[[], object], thread: ClientThread, loop: ClientLoop) -> None:
         """Call a client's `close` in its thread, and await the result on its loop if it is a coroutine.

@@ -69,7 +69,8 @@ class EarlyErrorDetector:
         Raises `BrokenClients` if the first calls, overall or of this method, all raised the same one of
         `PROGRAMMING_ERRORS`.
         """
-        overall_streak, method_streak = self._all.add(error), self._methods[method].add(error)
+        overall_streak = self._all.add(error)
+        method_streak = self._methods[method].add(error)
         is_general = overall_streak >= _MAX_STREAK_OVERALL and (len(self._methods) > 1 or method == NO_CLIENT)
         if error is not None and (is_general or (method_streak >= _MAX_STREAK_PER_METHOD and method != NO_CLIENT)):
             calls = f"{overall_streak} calls of clients" if is_general else f"{method_streak} calls of `{method}`"
@@ -111,7 +112,8 @@ class UserClient:
         self._new = new
         self.timeout_s = timeout_s
         self._definite = definite
-        self._loops, self._first_calls = loops or ClientLoops(), first_calls or EarlyErrorDetector()
+        self._loops = loops or ClientLoops()
+        self._first_calls = first_calls or EarlyErrorDetector()
         self._thread, self._loop = ClientThread(self._loops.wake_queue), self._loops.loop_for_new_client()
         self._is_apart = self._loops.are_apart
         self._timer = ReplyTimer()
@@ -176,7 +178,8 @@ class UserClient:
         if method is None:
             raise UsageError(f"{type(self._client).__name__} has no method `{operation}`, which this workload calls")
         inbox = self._loops.caller_inbox
-        call, deadline_s = partial(method, *arguments), inbox.loop.time() + self.timeout_s
+        call = partial(method, *arguments)
+        deadline_s = inbox.loop.time() + self.timeout_s
         try:
             if iscoroutinefunction(method):
                 return await self._await(operation, call, deadline_s)
@@ -200,7 +203,8 @@ class UserClient:
 
         The coroutine is cancelled if it times out, or if the caller is cancelled.
         """
-        reply, inbox = Reply(self._loops.caller_inbox), self._loop.inbox
+        reply = Reply(self._loops.caller_inbox)
+        inbox = self._loop.inbox
         coroutine = TimedCoroutine(call, reply)
         inbox.post_soon(coroutine.start)
         try:

@@ -151,10 +151,12 @@ class Cluster(LiveNodes):
         `EnvironmentFailure` if the machine of a silent node is lost, which is not the cluster's fault. Damaged nodes
         that refuse to work are left out, and noted in `DamagedNodes.absent`.
         """
-        nodes, target_by_term = self.environment.nodes, dict[int, int]()
+        nodes = self.environment.nodes
+        target_by_term = dict[int, int]()
         deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
         next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
-        damaged, patient_until_ns = self.damaged, self.environment.now_ns() + int(PATIENCE_S * 1e9)
+        damaged = self.damaged
+        patient_until_ns = self.environment.now_ns() + int(PATIENCE_S * 1e9)
 
         def find_problem(absent: Collection[Node]) -> str | None:
             damaged.absent, others = absent, {node: status for node, status in statuses.items() if node not in absent}
@@ -170,7 +172,8 @@ class Cluster(LiveNodes):
             ):
                 if (remaining := find_problem(behind) if len(behind) < len(nodes) else problem) is None:
                     return None
-                damaged.absent, problem = behind, remaining
+                damaged.absent = behind
+                problem = remaining
                 if damaged.find_obstacle() and not await self.is_any_running(behind):
                     deadline_ns = 0
             if self.environment.now_ns() >= next_look_ns:
@@ -235,7 +238,8 @@ class Cluster(LiveNodes):
         port_use = await self.environment.find_port_use(node)
         if port_use.listeners or not port_use.elsewhere:
             return None
-        location, elsewhere = self.environment.location(node), ", ".join(port_use.elsewhere)
+        location = self.environment.location(node)
+        elsewhere = ", ".join(port_use.elsewhere)
         return f"{node} listens on {elsewhere}, but clients need it on {location.address}:{location.port}"
 
     async def _describe_first_wrong_address(self) -> list[str]:

@@ -51,7 +51,8 @@ class CustomFaults:
 
     def __init__(self, cluster: LiveNodes) -> None:
         self.supervisor: FaultSupervisor | None = None
-        self._cluster, self._environment = cluster, cluster.environment
+        self._cluster = cluster
+        self._environment = cluster.environment
         self._crashing = {name for name, fault in list_custom_faults(cluster.system).items() if fault.may_crash is True}
         self._holds: dict[Node, _Hold] = {}
         self._pending: dict[tuple[str, Node], _Pending] = {}

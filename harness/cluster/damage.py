@@ -28,7 +28,9 @@ class DamagedNodes:
     """The damaged nodes of one cluster."""
 
     def __init__(self, cluster: LiveNodes, members: Members) -> None:
-        self._cluster, self._environment, self._system = cluster, cluster.environment, cluster.system
+        self._cluster = cluster
+        self._environment = cluster.environment
+        self._system = cluster.system
         self._members, members.on_replaced = members, self._forget
         self._targets: dict[Node, int | None] = {}
         """The index that each node's log must reach. It is known once all other nodes have reported theirs."""
@@ -79,7 +81,9 @@ class DamagedNodes:
 
     async def _wait_until_caught_up(self, node: Node) -> None:
         """End the excuse of a wiped node then. An open port proves nothing, so without `status` it must also answer."""
-        cluster, environment, started_ns = self._cluster, self._environment, self._environment.now_ns()
+        cluster = self._cluster
+        environment = self._environment
+        started_ns = self._environment.now_ns()
         while node in self._targets and node not in self._starting:
             with suppress(EnvironmentFailure):  # the next fault, or the final phase, reports it
                 nodes = await cluster.on_all(environment.nodes, cluster.observe_node)

@@ -52,7 +52,8 @@ class Exit(msgspec.Struct, frozen=True):
         return self.ending.cause or find_cause("\n".join(self.last_lines), self.crash_signal is not None)
 
     def __str__(self) -> str:
-        ending, when = self.ending, f"at about {self.latest_ns / 1e9:.1f} s"
+        ending = self.ending
+        when = f"at about {self.latest_ns / 1e9:.1f} s"
         if ending.signal is not None:
             return f"{self.node} was ended by {ending.signal} {when}, which the harness did not send"
         why = _EXTERNAL_EXIT_CAUSES.get(ending.code, "although no fault explains that")
@@ -86,7 +87,8 @@ class ExitMonitor:
         await self._machines.on_all(self._machines.nodes, self.poll_node)
 
     async def poll_node(self, node: Node) -> None:
-        machines, began_ns = self._machines, self._machines.now_ns()
+        machines = self._machines
+        began_ns = self._machines.now_ns()
         # Exits are told apart by pid and status, since systemd forgets old ones. All containers have pid 0.
         counts: Counter[tuple[Node, int, int]] = Counter()
         for ending in tuple(await machines.unexpected_exits(node)):

@@ -13,7 +13,8 @@ from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Deployment, Node, PacketFilter
 from splitbrain.harness.errors import EnvironmentFailure
 
-_REASON, _HEALED = "it was cut off from a helper", "the partition is healed"
+_REASON = "it was cut off from a helper"
+_HEALED = "the partition is healed"
 _DELIBERATE_SIGNALS = ("SIGABRT",)
 _AFTERMATH_S = 2.0
 """How long after the heal a node may still exit, because a request times out or it learns of its expired session."""
@@ -24,7 +25,8 @@ class HelperLinks:
     """The links between the nodes and the helpers. Only a `Deployment` has any."""
 
     def __init__(self, nodes: LiveNodes, members: Members) -> None:
-        self._nodes, self._members = nodes, members
+        self._nodes = nodes
+        self._members = members
         self._deployment = nodes.environment if isinstance(nodes.environment, Deployment) else None
         self._exit_counts: dict[Node, int] = {}
         """How often each node that is cut off had exited before."""
@@ -50,7 +52,8 @@ class HelperLinks:
         """Restore the links. A node that has lost no packet does not use the helpers, and so has no excuse."""
         if self._deployment is None:
             return
-        environment, ledger = self._nodes.environment, self._nodes.ledger
+        environment = self._nodes.environment
+        ledger = self._nodes.ledger
         observations = await environment.on_all([*self._exit_counts], environment.observe)
         await self._deployment.cut_helpers((), (), ())
         for node, observation in observations.items():
@@ -69,13 +72,16 @@ class HelperLinks:
 
     async def _revive(self, node: Node, exit_count: int) -> None:
         """Start the node after each new exit in the aftermath, unless another fault keeps it down."""
-        nodes, environment = self._nodes, self._nodes.environment
-        end_ns, is_last = environment.now_ns() + int(_AFTERMATH_S * 1e9), False
+        nodes = self._nodes
+        environment = self._nodes.environment
+        end_ns = environment.now_ns() + int(_AFTERMATH_S * 1e9)
+        is_last = False
         try:
             while not is_last:
                 is_last = environment.now_ns() >= end_ns
                 await nodes.exits.poll_node(node)
-                previous, exit_count = exit_count, self._count_exits(node)
+                previous = exit_count
+                exit_count = self._count_exits(node)
                 if exit_count > previous and not nodes.ledger.is_down(node) and not self._members.is_vacant(node):
                     await nodes.start(node)
                 await environment.sleep(_POLL_S)

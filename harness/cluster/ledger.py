@@ -75,7 +75,8 @@ class DisruptionLedger:
     def __init__(self, machines: Machines, exits: ExitMonitor) -> None:
         self.downtime: list[Downtime] = []
         self.excuses: list[Excuse] = []
-        self._machines, self._exits = machines, exits
+        self._machines = machines
+        self._exits = exits
         self._down: dict[Node, Downtime] = {}
         self._open: list[Excuse] = []
 
@@ -107,7 +108,9 @@ class DisruptionLedger:
         printed = await self._machines.count_printed_bytes(node)
         if not any((excuse.node, excuse.reason) == (node, reason) for excuse in self._open):
             excuse = Excuse(node=node, checks=tuple(checks), reason=reason, until=until, begin=self._now_s)
-            excuse.is_certain, excuse.output, excuse.signals = is_certain, (printed, None), signals
+            excuse.is_certain = is_certain
+            excuse.output = (printed, None)
+            excuse.signals = signals
             self.excuses.append(excuse)
             self._open.append(excuse)
 
@@ -138,7 +141,8 @@ class DisruptionLedger:
         """Given a reason, note that even a correct cluster may have failed to serve, from that time until now."""
         if reason is not None:
             excuse = Excuse(node=None, checks=(RECOVERY,), reason=reason, until="the reads end", begin=since_ns / 1e9)
-            excuse.end, excuse.is_certain = self._now_s, False
+            excuse.end = self._now_s
+            excuse.is_certain = False
             self.excuses.append(excuse)
 
     def close(self) -> None:

@@ -41,7 +41,9 @@ class Members:
     """
 
     def __init__(self, cluster: LiveNodes) -> None:
-        self._cluster, self._environment, self._system = cluster, cluster.environment, cluster.system
+        self._cluster = cluster
+        self._environment = cluster.environment
+        self._system = cluster.system
         self.on_replaced: Callable[[Node], Awaitable[None]] | None = None
         """Called once a node's member and its data are gone."""
         self.may_linger = False
@@ -121,7 +123,8 @@ class Members:
         Vacant nodes among them are started first. After the change, the nodes that have left are wiped. An
         `EnvironmentFailure` is stored in `failure`, not raised.
         """
-        environment, self.failure = self._environment, None
+        environment = self._environment
+        self.failure = None
         try:
             for node in sorted(self._vacant.intersection(nodes)):
                 await self._cluster.start(node)
@@ -129,7 +132,8 @@ class Members:
             self._attempts += 1  # start at another node each time: a node may wrongly believe that it is the leader
             first = environment.nodes[self._attempts % len(environment.nodes)]
             members = dict(environment.member(node) for node in nodes)
-            connections, change = environment.admin_connections, self._system.change_members
+            connections = environment.admin_connections
+            change = self._system.change_members
             if not await connections.call_adapter(change, connections, first, members, _CHANGE_TIMEOUT_S):
                 return False
             removed = sorted(set(environment.nodes).difference(nodes, self._vacant))
@@ -268,7 +272,8 @@ class SingleMembers(Members):
 
     async def _call(self, method: str, node: Node) -> bool:
         """Call one of the adapter's two methods, and return whether it has succeeded."""
-        connections, system = self._environment.admin_connections, self._system
+        connections = self._environment.admin_connections
+        system = self._system
         for _ in range(1 + self.repeats_calls):
             self.call_error = await connections.call_adapter(_call_member_method, system, connections, method, node)
             if self.call_error is not None:
@@ -326,7 +331,8 @@ async def _wait_for_late_calls(system: System) -> bool:
     """Wait a while for the calls that have timed out, since they could undo the next change. Return whether all end."""
     import asyncio
 
-    calls, limit_s = _list_late_calls(system), _MAX_WAITS_FOR_LATE_CALLS * system.member_timeout_s
+    calls = _list_late_calls(system)
+    limit_s = _MAX_WAITS_FOR_LATE_CALLS * system.member_timeout_s
     have_ended = not calls or not (await asyncio.wait(map(asyncio.wrap_future, calls), timeout=limit_s))[1]
     calls.clear()
     return have_ended

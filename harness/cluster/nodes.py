@@ -24,7 +24,8 @@ class LiveNodes:
     """
 
     def __init__(self, environment: Environment, system: System) -> None:
-        self.environment, self.system = environment, system
+        self.environment = environment
+        self.system = system
         self.on_all = environment.on_all
         self.leadership = Leadership()
         self.exits = ExitMonitor(environment)
@@ -108,7 +109,8 @@ class LiveNodes:
         """Return the status of each node that answers, out of `nodes` or of all. They are asked concurrently."""
 
         async def ask(node: Node) -> NodeStatus | None:
-            connections, system = self.environment.admin_connections, self.system
+            connections = self.environment.admin_connections
+            system = self.system
             return await connections.call_adapter(system.ask_status, connections, node, system.status_timeout_s)
 
         while self._is_quiet:

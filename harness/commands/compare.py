@@ -33,9 +33,11 @@ def compare_command(
     from splitbrain.harness.campaign.gate.compare import compare_campaigns
     from splitbrain.harness.report.campaign.markdown import render_comparison
 
-    first, second = find_campaign(store, before), find_campaign(store, after)
+    first = find_campaign(store, before)
+    second = find_campaign(store, after)
     terminal = Terminal(json)
-    old, new = audit_campaign(first), audit_campaign(second)
+    old = audit_campaign(first)
+    new = audit_campaign(second)
     comparison = compare_campaigns(old.rows, new.rows)
     missing = [
         f"{campaign.name}: {line}"

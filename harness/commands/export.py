@@ -89,7 +89,9 @@ def export_command(
         _export_bug_report(path, bug_report, choose_system(system, compose), workload)
         return
     assert pytest is not None
-    artefact, hints, system = read_artefact(path), [], choose_system(system, compose)
+    artefact = read_artefact(path)
+    hints = []
+    system = choose_system(system, compose)
     recorded = validate_test(artefact.definition)
     if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
         raise UsageError("--hosts: only with --live, for a run on ssh or attach; leave it out")
@@ -118,8 +120,10 @@ def _export_bug_report(path: Path, directory: Path, system: str | None, workload
     """Write the report to a directory that is new or empty, or else leave that as it was. Raises `UsageError`."""
     from splitbrain.harness.report.bug.document import README, BugReport
 
-    recorded, run = validate_test(read_artefact(path).definition), path if path.is_dir() else path.parent
-    test, terminal = with_code(recorded, system, workload), Terminal()
+    recorded = validate_test(read_artefact(path).definition)
+    run = path if path.is_dir() else path.parent
+    test = with_code(recorded, system, workload)
+    terminal = Terminal()
     if test.name != recorded.name:
         terminal.say(f"warning: the run tested {short(recorded.tested)}, but the commands are those of {test.tested}")
     if not any(check.verdict is Verdict.INVALID for check in load_results(run).checks.values()):
@@ -209,7 +213,8 @@ def _render_history_test(artefact: Artefact, run: Path, is_trusted: bool) -> str
 
     Raises `UsageError` if there is no history or no violation, or if only a custom model rejects the history.
     """
-    test, history = artefact.definition, run / HISTORY
+    test = artefact.definition
+    history = run / HISTORY
     if not history.exists():
         raise UsageError(
             f"{run}: no {HISTORY}, and a run on {test.environment} nodes cannot be checked without it; {_LIVE_HINT}"

@@ -157,8 +157,10 @@ class GateRunner:
 
     def _list_baseline_warnings(self, campaign: CampaignDirectory) -> list[str]:
         """Return a warning if the baseline could hide new failures, with the command that rewrites it."""
-        path, entries = self._options.baseline, self.accepted.failures
-        unscoped, legacy = sum(entry.scope is None for entry in entries), sum(entry.legacy for entry in entries)
+        path = self._options.baseline
+        entries = self.accepted.failures
+        unscoped = sum(entry.scope is None for entry in entries)
+        legacy = sum(entry.legacy for entry in entries)
         problems = []
         if not self.accepted.every_check:
             problems.append("accepts every other failure in a run that has a listed failure")
@@ -177,7 +179,8 @@ class GateRunner:
 
     def report(self, result: GateResult) -> None:
         """Write the requested files and the GitHub annotations. A failure to do so does not change the decision."""
-        options, terminal = self._options, self._terminal
+        options = self._options
+        terminal = self._terminal
         terminal.best_effort(f"--write-baseline {options.write_baseline}", lambda: self._write_baseline(result.rows))
         terminal.best_effort("--report", lambda: self._write_reports(result))
         self._annotate_on_github(result)
@@ -269,7 +272,8 @@ def _render_report(kind: str, result: GateResult, accepted: Baseline) -> str:
     from splitbrain.harness.report import shrink
     from splitbrain.harness.report.campaign import examples, junit, markdown
 
-    name, decision = result.campaign.name, result.decision
+    name = result.campaign.name
+    decision = result.decision
     if kind == "junit":
         return junit.render_junit(
             name, result.rows, decision, shrink.render_shrunk_runs(result.campaign.store, result.rows), accepted

@@ -15,7 +15,8 @@ def heal_command() -> None:
     Exits with 0 if everything was cleaned up, or 2 if something, such as a host, could not be reached. In that case,
     the next run retries the cleanup automatically.
     """
-    terminal, lines = Terminal(), list[str]()
+    terminal = Terminal()
+    lines = list[str]()
 
     def say(line: str) -> None:
         lines.append(line)

@@ -112,7 +112,8 @@ def _write_templates(
     paths: Mapping[str, Path], name: str, terminal: Terminal, next_command: str, section: str | None = None
 ) -> None:
     """Write each template to its path, and print what was done and what comes next."""
-    written, kept = [], []
+    written = []
+    kept = []
     for template, path in paths.items():
         text = (_TEMPLATES / template).read_text(encoding="utf-8").replace("@NAME@", name)
         if obstacle := _create_file(path, text):

@@ -54,7 +54,8 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
         raise UsageError(f"--at: a run in {test.environment} cannot be stopped; `{first}` finds one that can")
     if (results := read_results(run)) is None or results.origin is None or results.seed != test.seed:
         raise UsageError(f"--at: {run} is not the directory of the finished run, whose history the replay must match")
-    time_ns, end_ns = _parse_time_ns(at), _read_end_ns(run / HISTORY)
+    time_ns = _parse_time_ns(at)
+    end_ns = _read_end_ns(run / HISTORY)
     if end_ns is not None and time_ns > end_ns:
         raise UsageError(f"--at {at}: the history ends at {end_ns / 1e9:.9f} s; a time without a unit is in seconds")
     if (node := node or test.nodes[0]) not in test.nodes:
@@ -65,7 +66,8 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
     with scratch_directory() as files:
         inspection = Inspection(origin_ns + time_ns, node, command)
         stopped_ns, status, versions = WRAPPERS[test.environment].inspect(test, inspection, files, terminal.say)
-        causes, difference = list_changed_versions(artefact.versions or {}, versions), first_difference(run, files)
+        causes = list_changed_versions(artefact.versions or {}, versions)
+        difference = first_difference(run, files)
         events = (files / HISTORY).read_bytes().count(b"\n")
         if (difference and difference.replayed is not None) or (causes and not events):
             terminal.error(f"not the recorded run: {short('; '.join(causes) or str(difference), 500)}")
@@ -74,7 +76,8 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
             return UNKNOWN
         if stopped_ns is None:
             raise UsageError(f"--at {at}: the run ends before that; choose an earlier time")
-        output, time_s = (files / OUTPUT).read_text(errors="replace"), (stopped_ns - origin_ns) / 1e9
+        output = (files / OUTPUT).read_text(errors="replace")
+        time_s = (stopped_ns - origin_ns) / 1e9
         saved = _save_files(files, out, f"{node}-at-{at}")
     if terminal.json:
         facts = {"is_prefix": True, "events": events, "time_s": time_s, "node": node}

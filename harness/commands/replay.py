@@ -50,7 +50,8 @@ from splitbrain.harness.stored_runs.run import SavedResults
 from splitbrain.harness.systems import choose_system
 from splitbrain.harness.version import VERSION
 
-_WALL_S, _MAX_TIMES = 600, 1_000_000
+_WALL_S = 600
+_MAX_TIMES = 1_000_000
 _UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use something that cannot be repeated"
 
 
@@ -112,7 +113,8 @@ def replay_command(
 
 def _dispatch(replay: Replay, stop: Stop, times: int | None, wall: int | None, fail_fast: bool, bisect: bool) -> int:
     """Inspect, bisect, search or replay, and return the exit code. Raises `UsageError` if options do not apply."""
-    artefact, is_wrapped = replay.artefact, replay.environment in WRAPPERS
+    artefact = replay.artefact
+    is_wrapped = replay.environment in WRAPPERS
     is_moved = replay.environment != artefact.definition.environment
     ends_sooner = fail_fast and not artefact.definition.fail_fast
     is_search = is_wrapped and is_moved and artefact.failure is not None and not bisect
@@ -207,7 +209,8 @@ class Replay:
     @property
     def causes(self) -> list[str]:
         """The known reasons why the first replay of programs differs from the recorded run."""
-        replayed, recorded = self.outcomes[0], self._recorded_results
+        replayed = self.outcomes[0]
+        recorded = self._recorded_results
         if self.matches_recording is not False or not replayed.versions:
             return []
         causes = list_changed_versions(self.artefact.versions or {}, replayed.versions)
@@ -228,7 +231,8 @@ class Replay:
         """
         if self.matches_recording is not False:
             return False
-        recorded, replayed = self.artefact.failure, first_signature(self.outcomes[0])
+        recorded = self.artefact.failure
+        replayed = first_signature(self.outcomes[0])
         has_recurred = recorded is not None and replayed is not None and recorded.checker == replayed.checker
         return self._has_comparable_digest or not has_recurred
 
@@ -264,7 +268,8 @@ class Replay:
         """Return lines that compare the first replay's digest with the recorded one, and show any difference."""
         if self.matches_recording is None:
             return []
-        recorded, replayed = self.artefact.digest, self.outcomes[0].digest
+        recorded = self.artefact.digest
+        replayed = self.outcomes[0].digest
         if recorded == replayed:
             return [f"digest         {recorded}, as recorded"]
         if self.matches_recording:
@@ -297,7 +302,8 @@ class Replay:
 
     def _describe_change(self) -> str:
         """Return the end of a summary, if real nodes have run another version of the system than was recorded."""
-        old, new = self._recorded_results and self._recorded_results.system_version, self.outcomes[0].system_version
+        old = self._recorded_results and self._recorded_results.system_version
+        new = self.outcomes[0].system_version
         if not (old and new) or old == new or self.environment != self.artefact.definition.environment:
             return ""
         return "; the system's code, images or variables differ from those of the recorded run"
@@ -306,7 +312,8 @@ class Replay:
         """Return the end of a summary: the first failure of each check, except the one that the summary names."""
         if self.has_diverged:
             return ""
-        recorded, counts = self.artefact.failure, Counter[Signature]()
+        recorded = self.artefact.failure
+        counts = Counter[Signature]()
         names_any = len(self.runs) == 1 and is_exact_replay(self.artefact, self.environment)
         for results in self.outcomes:
             named = (recorded and find_recurrence(recorded, results)) or (names_any and first_signature(results))
@@ -360,7 +367,8 @@ def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
     def interrupt(*_: object) -> None:
         raise _OutOfTime
 
-    failure, terminal = replay.artefact.failure, replay.terminal
+    failure = replay.artefact.failure
+    terminal = replay.terminal
     failing = directory = None
     terminal.say(f"looking for {failure}, for up to {wall_s} s")
     previous = signal.signal(signal.SIGALRM, interrupt)

@@ -82,7 +82,8 @@ def report_command(
     if path is None or (path / "campaign.json").exists():
         if flags.invariants:
             raise UsageError(f"--invariants: only for a run, which {subject} is not; omit it")
-        target, details = _write_campaign(store, subject, suffix, output), dict[str, object]()
+        target = _write_campaign(store, subject, suffix, output)
+        details = dict[str, object]()
     else:
         target, details = _write_run(path, flags, options, suffix, output)
     if flags.as_json:

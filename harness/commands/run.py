@@ -40,7 +40,8 @@ def run_command(
 
     Exits with 0 if every check passes (valid), 1 if any fails (invalid), 2 if the result is unknown.
     """
-    steps, given = None, select_given(options)
+    steps = None
+    given = select_given(options)
     if (system := choose_system(given.get("system"), compose)) is not None:
         options["system"] = given["system"] = system
     if scenario is not None:

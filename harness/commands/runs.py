@@ -53,7 +53,8 @@ def runs_command(
     )
     with open_catalogue(store, rebuild=reindex, say=terminal.say) as catalogue:
         catalogue.refresh(lambda count: terminal.say(f"read {count} runs"))
-        rows, counts = catalogue.rows(run_filter, limit), catalogue.counts(run_filter)
+        rows = catalogue.rows(run_filter, limit)
+        counts = catalogue.counts(run_filter)
     if json:
         terminal.document({"counts": counts, "runs": rows})
     else:

@@ -70,7 +70,9 @@ def try_command(
     """
     if (system := choose_system(system, compose)) is None:
         raise UsageError("Missing argument 'SYSTEM': name an adapter such as kv.py, or give --compose FILE")
-    system_class, given, terminal = SYSTEMS.find(system), select_given(options), Terminal(json)
+    system_class = SYSTEMS.find(system)
+    given = select_given(options)
+    terminal = Terminal(json)
     environment = _choose_environment(options["env"], system_class)
     options["nodes"] = given.get("nodes", len(system_class.list_fixed_nodes()) or _NODES)
     test_options = Options(

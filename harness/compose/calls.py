@@ -61,7 +61,8 @@ def find_user(client: DockerClient, name: str) -> int:
     """Return the id of the container's user; 0 if it cannot be found."""
     from docker.errors import NotFound
 
-    user, table = client.api.inspect_container(name)["Config"]["User"].partition(":")[0], ""
+    user = client.api.inspect_container(name)["Config"]["User"].partition(":")[0]
+    table = ""
     if user.isdigit() or not user:
         return int(user or 0)
     with suppress(NotFound):  # the archive has the file's content in one piece

@@ -34,7 +34,8 @@ class ServiceClients:
     locations: Sequence[NodeLocation]
 
     def plan_launch(self, _: Connections, node: Node, timeout_s: float) -> Launch:
-        mark, location = secrets.token_hex(12), next(other for other in self.locations if other.name == node)
+        mark = secrets.token_hex(12)
+        location = next(other for other in self.locations if other.name == node)
         variables = {**build_variables(location, self.locations, timeout_s), MARK_VARIABLE: mark}
         options = [word for pair in variables.items() for word in ("--env", "=".join(pair))]
         words = [

@@ -27,7 +27,10 @@ class NodeData:
     """The data of a run's nodes. `agents` has the container of each node's agent."""
 
     def __init__(self, engine: DockerEngine, run: str, storage: Storage, agents: Mapping[Node, str]) -> None:
-        self._engine, self._run, self._storage, self._agents = engine, run, storage, agents
+        self._engine = engine
+        self._run = run
+        self._storage = storage
+        self._agents = agents
         self._filled: set[Node] = set()
 
     async def create(self) -> None:
@@ -42,7 +45,9 @@ class NodeData:
 
     async def fill(self, node: Node, container: str) -> None:
         """Just before the node's first start, complete its data and save that."""
-        storage, sources, targets = self._storage, [], dict[str, str]()
+        storage = self._storage
+        sources = []
+        targets = dict[str, str]()
         for path, mount in storage.origins.get(node, {}).items():
             is_volume = mount["type"] == "volume"
             if not is_volume or mount["source"] in storage.model["volumes"]:  # else no service has it any longer
@@ -88,14 +93,17 @@ class NodeData:
 
     async def advise(self, stray: Mapping[Node, Sequence[str]], containers: Mapping[Node, str]) -> str | None:
         """See `Deployment.advise_data`."""
-        storage, outside, (project, *listed) = self._storage, dict[Node, list[str]](), self._storage.copied
+        storage = self._storage
+        outside = dict[Node, list[str]]()
+        (project, *listed) = self._storage.copied
         for node in [node for node, files in stray.items() if files]:
             added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
             outside[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in stray[node]})
         if loose := [node for node, directories in outside.items() if {"/", VOLUME} & {*directories}]:
             return f"{loose[0]} keeps data in {short(stray[loose[0]][0])}, where no volume can be; move it"
         if outside:
-            node, directories = min(outside), [path for paths in outside.values() for path in paths]
+            node = min(outside)
+            directories = [path for paths in outside.values() for path in paths]
             problem = f"{node} keeps data in {short(', '.join(outside[node]))}, which no power failure reaches"
             if needed := {source for path in directories if (source := self._find_content(node, path))}:
                 copied = format_list(os.path.relpath(path, project) for path in sorted({*needed, *listed}))

@@ -53,7 +53,8 @@ _COMPOSE_TIMEOUT_S = 300.0
 _GRACE_S = 30.0
 """How long Compose may continue after a signal. Otherwise the engine may create a container after the teardown."""
 _POLL_S = 0.1
-_MAX_RESTARTS, _FIRST_RESTART_NS = 6, 500_000_000
+_MAX_RESTARTS = 6
+_FIRST_RESTART_NS = 500_000_000
 _PATIENCE_FOR_PORT = 0.25
 """For which part of the startup timeout a healthy node may listen only on other ports."""
 
@@ -81,7 +82,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     def __init__(self, *arguments: Any, purpose: Purpose, **options: Any) -> None:  # noqa: ANN401  # for the base classes
         super().__init__(*arguments, **options)
-        system, self._purpose = self._system, purpose
+        system = self._system
+        self._purpose = purpose
         assert system.project is not None
         self._project = system.project
         self._replicas = name_replicas(self._project.services, system.nodes, len(self.nodes))
@@ -130,7 +132,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return self.images[(node in self._upgraded and self._system.upgrade_image) or self._service_of[node]]
 
     def _assign_endpoints(self, subnet: IPv4Network) -> dict[Node, tuple[str, int]]:
-        kept, port = network.keep_last_numbers(self._original, subnet, self.nodes), self._system.port
+        kept = network.keep_last_numbers(self._original, subnet, self.nodes)
+        port = self._system.port
         return {
             node: (kept.get(node, address), port if isinstance(port, int) else port[self._service_of[node]])
             for node, (address, _) in super()._assign_endpoints(subnet).items()
@@ -146,7 +149,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return network.add_helper_addresses(self._original, self._used_subnet, nodes)
 
     def _describe_agent(self, node: Node, image: str, published_on: str | None) -> resources.ContainerSpec:
-        host, spec = self._plan_network().hosts[node], super()._describe_agent(node, image, published_on)
+        host = self._plan_network().hosts[node]
+        spec = super()._describe_agent(node, image, published_on)
         return dataclasses.replace(spec, aliases=host.aliases, options=host.options)
 
     def _chain_prefix(self, node: Node) -> str:
@@ -193,11 +197,14 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _prepare_storage(self) -> Storage:
         """Replace the mounts of the model, and create the directories and copies that the new ones show."""
-        system, agents = self._system, {node: self._agent_container(node) for node in self.nodes}
+        system = self._system
+        agents = {node: self._agent_container(node) for node in self.nodes}
         volumes = {
             node: await self._call_container("find a volume", agents[node], calls.find_volume) for node in self.nodes
         }
-        directory, first, edits = self._project.file.parent, self.nodes[0], self._plan_edits()
+        directory = self._project.file.parent
+        first = self.nodes[0]
+        edits = self._plan_edits()
         storage = Storage(
             self._model,
             {node: f"{volume}/{node}/data" for node, volume in volumes.items()},
@@ -254,12 +261,14 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
         """Add a service with that name to the model, for a new container of the node. Return the container's name."""
-        agent, image = self._agent_container(node), self._image_details[self._image(node)]
+        agent = self._agent_container(node)
+        image = self._image_details[self._image(node)]
         variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
         service = describe_service(self._templates[node], image, self._labels)
         service = describe_node(service, image, agent, self._find_launcher(node), command, variables)
         container = f"{agent}-{suffix}"
-        self._model["services"][name], self._unstarted[container] = {**service, "container_name": container}, name
+        self._model["services"][name] = {**service, "container_name": container}
+        self._unstarted[container] = name
         return container
 
     async def _create_node_container(
@@ -274,7 +283,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     def _describe_container(
         self, node: Node, suffix: str, command: list[str], is_command: bool
     ) -> containers.NodeContainerSpec:
-        spec, service = super()._describe_container(node, suffix, command, is_command), self._templates[node]
+        spec = super()._describe_container(node, suffix, command, is_command)
+        service = self._templates[node]
         variables = {name: value for name, value in service.get("environment", {}).items() if value is not None}
         return dataclasses.replace(
             spec,
@@ -292,7 +302,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _start_due_services(self) -> str | None:
         """Start the services whose dependencies are met. Return what the others wait for; None if there are none."""
-        states, pending = await self._inspect_services(), self._service_of.keys() - self._started
+        states = await self._inspect_services()
+        pending = self._service_of.keys() - self._started
         try:
             waits = {name: self._dependencies.find_wait(name, states) for name in sorted(pending)}
         except ServiceExited as error:
@@ -300,7 +311,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 return str(error)
             raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
         due = [name for name, wait in waits.items() if wait is None]
-        nodes, helpers = [name for name in due if name in self.nodes], [name for name in due if name not in self.nodes]
+        nodes = [name for name in due if name in self.nodes]
+        helpers = [name for name in due if name not in self.nodes]
         await gather_all(map(self._cover_data, nodes))
         self._started.update(due)
         await gather_all([*map(self._start_first_time, nodes), *([self._start_services(helpers)] if helpers else [])])
@@ -350,7 +362,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def continue_startup(self) -> str | None:
         """Start the helpers that have waited for nodes, and wait for all health checks, jobs and ports."""
-        wait, states = await self._start_due_services(), await self._inspect_services()
+        wait = await self._start_due_services()
+        states = await self._inspect_services()
         for name, state in states.items():
             if state.exit_code is not None and name in self._helpers.keys() - self._exited_helpers:
                 await self._note_exit(name, state.exit_code)

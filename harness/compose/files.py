@@ -11,7 +11,8 @@ from pathlib import Path
 
 from splitbrain.harness.compose.program import Model
 
-_MAX_ENTRIES, _MAX_TEXT_BYTES = 10_000, 1 << 20
+_MAX_ENTRIES = 10_000
+_MAX_TEXT_BYTES = 1 << 20
 _NOT_FILES = (("dev",), ("proc",), ("sys",))
 """Monitoring services mount these, where a read may block."""
 

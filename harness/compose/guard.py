@@ -35,7 +35,8 @@ def _warn(text: str) -> None:
 
 def warn_of_omitted_files(project: Project) -> None:
     """Name the files that a plain `docker compose up` would merge with the first one, but that were not given."""
-    directory, setting = project.file.parent, os.environ.get("COMPOSE_FILE")
+    directory = project.file.parent
+    setting = os.environ.get("COMPOSE_FILE")
     for _, text in () if setting else read_texts([str(directory / ".env")]):
         setting = next(reversed(re.findall(r"""(?m)^(?:export )?COMPOSE_FILE=["']?([^"'\s]+)""", text)), None)
     merged = [directory / name for name in (setting or "").split(":")]
@@ -128,7 +129,8 @@ def _find_node_problems(service: Model) -> Iterator[str]:
 
 def _find_detours(project: Project, name: str, nodes: Collection[str]) -> Iterator[tuple[str, str]]:
     """Yield each endpoint on this machine at which the service reaches another node, and the endpoint of that node."""
-    service, services = project.services[name], project.services
+    service = project.services[name]
+    services = project.services
     texts = [json.dumps(service)]
     if HOST_GATEWAY in texts[0]:
         mounted = [path for path in list_mounted(project.model, service) if not project.file.is_relative_to(path)]

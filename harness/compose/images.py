@@ -71,12 +71,14 @@ class _BuildPlan:
 
     def __init__(self, project: Project, scratch: Path) -> None:
         self.builds: dict[str, Model] = {}
-        self._project, self._scratch = project, scratch
+        self._project = project
+        self._scratch = scratch
 
     def add(self, name: str, dependents: tuple[str, ...] = ()) -> str:
         """Add the build of the service, and return its tag. `dependents` are the tags that wait for this one."""
         service = _describe_build(self._project.all_services[name])
-        build, tag = service["build"], str(service["image"])
+        build = service["build"]
+        tag = str(service["image"])
         if name in self.builds or tag in dependents:
             return tag
         contexts = build.get("additional_contexts", {})
@@ -165,7 +167,8 @@ def _keep_image(client: DockerClient, tag: str) -> str:
     """Return the image's id. Where the next build would delete the image, give it a second tag for some days."""
     from docker.errors import APIError
 
-    image, today = str(client.images.get(tag).id), int(time.time() // 86_400)
+    image = str(client.images.get(tag).id)
+    today = int(time.time() // 86_400)
     if has_containerd_store(client):
         client.api.tag(image, _NAME, f"kept-{today}-{image[-12:]}")
         for old in [name for other in client.api.images(name=_NAME) for name in other["RepoTags"] or ()]:

@@ -144,7 +144,8 @@ class Storage:
         """Replace each path that is writable or missing, since the engine would create it, and all paths below."""
         emptied = []
         for source in sorted({mount["source"] for _, mount in self._list_mounts("bind")}):  # parents come first
-            path, mounts = Path(source), [mount for _, mount in self._list_mounts("bind", source)]
+            path = Path(source)
+            mounts = [mount for _, mount in self._list_mounts("bind", source)]
             has_copy = self.locate_copy(source) is not None
             if source.startswith("/dev/") and path.is_char_device():
                 continue
@@ -178,7 +179,8 @@ class Storage:
         return self._seems_data(source) and not any(copied.is_relative_to(source) for copied in self.copied)
 
     def _seems_data(self, source: str) -> bool:
-        path, mounts = Path(source), [*self._list_mounts("bind", source)]
+        path = Path(source)
+        mounts = [*self._list_mounts("bind", source)]
         writers = self._list_writers("bind", source)
         if not writers or os.path.isfile(path):
             return False
@@ -223,7 +225,8 @@ class Storage:
 
     def _replace_volumes(self) -> None:
         """Replace every volume with a new one, except an external one that no service writes to."""
-        replaced, volumes = [], {}
+        replaced = []
+        volumes = {}
         for key, volume in self.model["volumes"].items():
             mounts = [mount for _, mount in self._list_mounts("volume", key)]
             if mounts and volume.get("external") and not self._list_writers("volume", key):

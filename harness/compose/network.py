@@ -45,7 +45,8 @@ def move_to_network(
     """Return the model in the network `name`. `addresses` and `agents` have each node's address and agent container."""
     addresses = add_helper_addresses(original, subnet, addresses)
     model = json.loads(replace_addresses(json.dumps(original), map_addresses(original, subnet, addresses)))
-    aliases, hosts = _list_aliases(model), {}
+    aliases = _list_aliases(model)
+    hosts = {}
     for service, settings in model["services"].items():
         mode = settings.get("network_mode", "bridge")
         for key in (*_DROPPED_KEYS, "networks"):
@@ -83,7 +84,8 @@ def keep_last_numbers(model: Model, subnet: IPv4Network, nodes: Collection[str])
 
 def add_helper_addresses(model: Model, subnet: IPv4Network, nodes: Mapping[str, str]) -> dict[str, str]:
     """Return the address of each service that has a network. That of a helper must outlast its restarts too."""
-    addresses, services = dict(nodes), model["services"]
+    addresses = dict(nodes)
+    services = model["services"]
     modes = {name: service.get("network_mode", "bridge") for name, service in services.items()}
     helpers = [name for name in services if name not in nodes and modes[name] == "bridge"]
     downwards = (str(subnet[-index]) for index in range(2, subnet.num_addresses - 1))
@@ -149,7 +151,8 @@ def list_machine_names(service: Model, services: Mapping[str, Model]) -> set[str
 
 
 def _list_notices(model: Model) -> list[str]:
-    networks, services = model.get("networks", {}), model["services"]
+    networks = model.get("networks", {})
+    services = model["services"]
     is_special = len(networks) > 1 or any(
         part.get("name") != f"{model['name']}_{key}" for key, part in networks.items()
     )

@@ -26,7 +26,8 @@ _FIRST_DELAY_S = 0.1
 
 async def watch_published_ports(pool: ClientPool, project: Project, subnet: IPv4Network) -> None:
     """Raise `UsageError` if a client uses a published port outside the run's subnet. Looks less and less often."""
-    ports, delay_s = list_published_ports(project), _FIRST_DELAY_S
+    ports = list_published_ports(project)
+    delay_s = _FIRST_DELAY_S
     while ports:
         pids = pool.list_pids()
         for address, port in await asyncio.to_thread(list_connections, pids, ports) if pids else ():

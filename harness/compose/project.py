@@ -80,5 +80,6 @@ class Project:
         return Project(self.files, self.model | {"services": services})
 
     def _merge(self, more: Model) -> Project:
-        parts, more = ("services", "networks", "volumes", "secrets", "configs"), expand_hooks(more)
+        parts = ("services", "networks", "volumes", "secrets", "configs")
+        more = expand_hooks(more)
         return Project(self.files, self.model | {part: self.model.get(part, {}) | more.get(part, {}) for part in parts})

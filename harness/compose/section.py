@@ -70,7 +70,8 @@ def _guess_nodes(names: Sequence[str], services: Mapping[str, Model]) -> list[st
     """Return the largest group of services with one program or with similar names."""
     groups = defaultdict(list)
     for name in names:
-        service, is_coordinator = services[name], _mentions(_COORDINATORS, name, services[name])
+        service = services[name]
+        is_coordinator = _mentions(_COORDINATORS, name, services[name])
         image = json.dumps(service.get("image") or service.get("build"))
         groups[is_coordinator, image, _find_program(service), "volumes" in service].append(name)
         groups[is_coordinator, re.sub(r"\d+|(?<=[-_])[a-z]$", "", name), "", False].append(name)

@@ -14,7 +14,9 @@ from splitbrain.harness.compose.program import Model
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.safety.escape import short
 
-_STARTED, _HEALTHY, COMPLETED = "service_started", "service_healthy", "service_completed_successfully"
+_STARTED = "service_started"
+_HEALTHY = "service_healthy"
+COMPLETED = "service_completed_successfully"
 
 
 class ServiceState(NamedTuple):
@@ -95,7 +97,8 @@ class Dependencies:
         Raises `EnvironmentFailure` if waiting cannot help.
         """
         for other, need in self._needs[name].items():
-            state, condition = states.get(other), need["condition"]
+            state = states.get(other)
+            condition = need["condition"]
             if state is None:
                 return self.find_wait(other, states) or f"{other} has not started"
             if condition == _STARTED or (state.is_healthy if condition == _HEALTHY else state.exit_code == 0):

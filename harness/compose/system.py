@@ -136,7 +136,8 @@ def _select_services(cls: type[ComposeSystem], project: Project) -> Project:
 
 def _apply_section(cls: type[ComposeSystem], project: Project) -> None:
     """Set the attributes that the section has, unless the class or one of its bases sets them. Raises `UsageError`."""
-    section, hints = project.model.get(SECTION) or {}, get_type_hints(ComposeSystem, localns={"ClientPool": object})
+    section = project.model.get(SECTION) or {}
+    hints = get_type_hints(ComposeSystem, localns={"ClientPool": object})
     known = [*_ATTRIBUTES, *_TEXTS, "client"]
     adapters = [vars(base) for base in cls.__mro__ if base not in ComposeSystem.__mro__]
     own = {name for names in adapters for name in names.keys() - names.get("_from_section", set())}

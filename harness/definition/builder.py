@@ -75,7 +75,8 @@ def define(
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
         raise UsageError("; ".join([*errors, *find_seed_problems(seed)]))
-    system, nodes = test_options.system_class, _select_nodes(test_options, given)
+    system = test_options.system_class
+    nodes = _select_nodes(test_options, given)
     if "nodes" in given and test_options.nodes != len(nodes):
         say(f"--nodes {test_options.nodes} is not used: --hosts names {len(nodes)} nodes")
     offered = ask_client(system, values, say)

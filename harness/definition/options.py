@@ -268,7 +268,8 @@ def declare(namespace: dict[str, Any], fields: Fields) -> None:
     Inherited fields would come first, which would change the order of stored records and of help texts.
     """
     for name, (annotation, default) in fields.items():
-        namespace["__annotations__"][name], namespace[name] = annotation, default
+        namespace["__annotations__"][name] = annotation
+        namespace[name] = default
 
 
 def _find_scalar_type(annotation: object) -> type:
@@ -285,7 +286,8 @@ def _derive_fields() -> Iterator[tuple[str, tuple[object, object]]]:
         text = f"{get_args(hint)[1]}; by default {getattr(DEFAULT_TIMEOUTS, name):g}, or as the adapter sets"
         yield name, (Annotated[float | None, Option(text)], None)
     for name, hint in get_type_hints(OptionalSettings, include_extras=True).items():
-        kind, option = _find_scalar_type(hint), get_args(hint)[-1]
+        kind = _find_scalar_type(hint)
+        option = get_args(hint)[-1]
         yield name, (Annotated[bool, option], False) if kind is bool else (Annotated[kind | None, option], None)
 
 

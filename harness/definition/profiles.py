@@ -10,7 +10,11 @@ from msgspec import Struct
 from splitbrain.harness.nemesis.option import Exploration
 from splitbrain.harness.safety.escape import short
 
-LOAD, ELECTIONS, POWER, NESTED, MIX = "load", "elections", "power", "nested", "mix"
+LOAD = "load"
+ELECTIONS = "elections"
+POWER = "power"
+NESTED = "nested"
+MIX = "mix"
 POINTS: Final = "points"
 SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY = POINT_PROFILES = tuple(
     f"{POINTS}-{activity}" for activity in ("service", "recovery", "first-start", "errors", "rejoin", "majority")

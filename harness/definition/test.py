@@ -183,7 +183,8 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
             others = tuple(name for name in self.overridden_timeouts or () if name != "operation_timeout")
             test = test.with_timeouts(test.timeouts._replace(operation_timeout=asked.operation_timeout_s))
             test = msgspec.structs.replace(test, overridden_timeouts=others or UNSET)
-        rate, concurrency = asked.rate or self.rate, asked.concurrency or self.concurrency
+        rate = asked.rate or self.rate
+        concurrency = asked.concurrency or self.concurrency
         test = msgspec.structs.replace(test, time_limit_s=asked.time_limit_s or self.time_limit_s)
         return msgspec.structs.replace(test, rate=rate, concurrency=concurrency, max_operations=UNSET)
 
@@ -288,7 +289,8 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     def new_workload(self) -> Workload:
         """Return a new workload, configured with the system's kind of versions and with what it promises."""
-        workload, system = WORKLOADS.find(self.workload)(), self.system_class
+        workload = WORKLOADS.find(self.workload)()
+        system = self.system_class
         workload.versions = system.versions
         if self.consistency:
             workload.consistency = self.consistency
@@ -305,7 +307,8 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     def spellings(self) -> Spellings:
         """Return the equivalent spellings of the test's system, workload and tuning. Imports the code that it names."""
-        system, workloads = self.system_class, WORKLOADS.equivalent_names(self.workload)
+        system = self.system_class
+        workloads = WORKLOADS.equivalent_names(self.workload)
         is_default = any(name in workloads for name in system.workloads[:1])
         return Spellings(
             SYSTEMS.equivalent_names(self.system),

@@ -121,7 +121,8 @@ def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[s
 
 def _find_support_problems(test: Test) -> list[str]:
     """Return a message for each workload, operation, mutant or setting of the test that is not supported."""
-    system, workload = test.system_class, WORKLOADS.find(test.workload)
+    system = test.system_class
+    workload = WORKLOADS.find(test.workload)
     if not hasattr(workload, "calls"):
         return [f"--workload {workload.name}: its class has no `calls`; list the methods that a client must have"]
     errors = []

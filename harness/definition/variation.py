@@ -53,7 +53,9 @@ def _apply_preset(test: Test, preset: presets.Preset) -> Test:
 
 def _explore(test: Test, exploration: Exploration) -> Test:
     """Return the test with the faults, the load and the settings of a profile of `--nemesis explore`."""
-    replace, situation, requested = msgspec.structs.replace, find_situation(test), profiles.list_requested(exploration)
+    replace = msgspec.structs.replace
+    situation = find_situation(test)
+    requested = profiles.list_requested(exploration)
     if not (possible := [name for name in requested if not profiles.find_obstacle(name, situation)]):
         reasons = "; ".join(f"{name}: {reason}" for name, reason in list_unexplored(test).items())
         raise UsageError(f"--nemesis explore: no profile is left to run{reasons and f': {reasons}'}")
@@ -78,7 +80,8 @@ def _explore(test: Test, exploration: Exploration) -> Test:
 
 
 def _shorten(test: Test, asked: Variation) -> tuple[Test, Variation]:
-    replace, limit_s = msgspec.structs.replace, max(test.time_limit_s / 2, profiles.MIN_SHORT_TIME_LIMIT_S)
+    replace = msgspec.structs.replace
+    limit_s = max(test.time_limit_s / 2, profiles.MIN_SHORT_TIME_LIMIT_S)
     if test.environment == "sim" or limit_s >= test.time_limit_s:
         return test, asked
     return replace(test, time_limit_s=limit_s), replace(asked, time_limit_s=test.time_limit_s)
@@ -86,7 +89,8 @@ def _shorten(test: Test, asked: Variation) -> tuple[Test, Variation]:
 
 def _add_clients(test: Test, asked: Variation, given: Sequence[str]) -> tuple[Test, Variation]:
     """Draw more clients, each of which is as busy as before, except in the options that the user has `given`."""
-    replace, drawn = msgspec.structs.replace, Random(f"{test.seed}/clients").choice(profiles.NESTED_CLIENTS)
+    replace = msgspec.structs.replace
+    drawn = Random(f"{test.seed}/clients").choice(profiles.NESTED_CLIENTS)
     clients = test.concurrency if "concurrency" in given else max(test.concurrency, drawn)
     rate = test.rate if "rate" in given else float(round(test.rate * clients / test.concurrency))
     return replace(test, concurrency=clients, rate=rate), replace(asked, rate=test.rate, concurrency=test.concurrency)
@@ -107,7 +111,8 @@ def _apply_load(test: Test, asked: Variation, given: Sequence[str]) -> Test:
 
 def _allow_retries(test: Test, asked: Variation) -> Test:
     """Return the test with a longer operation timeout, unless the user or the adapter's instance may choose it."""
-    replace, system = msgspec.structs.replace, test.system_class
+    replace = msgspec.structs.replace
+    system = test.system_class
     is_chosen = "operation_timeout" in test.timeout_options or may_assign_timeouts(test.system)
     timeout_s = profiles.NESTED_OPERATION_TIMEOUT_S
     if is_chosen or not isinstance(system.operation_timeout_s, int | float) or test.operation_timeout_s >= timeout_s:
@@ -121,7 +126,8 @@ def _allow_retries(test: Test, asked: Variation) -> Test:
 
 def _draw_stress(test: Test, profile: str) -> str | None:
     """Return the test's tuning, in most runs together with the adapter's settings that make rare events frequent."""
-    system, random = test.system_class, Random(f"{test.seed}/stress")
+    system = test.system_class
+    random = Random(f"{test.seed}/stress")
     is_stressed = random.random() < profiles.STRESS_SHARE or profile in profiles.POINT_PROFILES
     if test.tuning == options.RANDOM_TUNING or not is_stressed:
         return test.tuning
@@ -138,7 +144,8 @@ def require_named(test: Test) -> None:
     """Raise `UsageError` if no seed of `--nemesis explore` can have a profile or a fault that the user has named."""
     if not test.explore:
         return
-    situation, requested = find_situation(test), profiles.list_requested(test.explore)
+    situation = find_situation(test)
+    requested = profiles.list_requested(test.explore)
     obstacles = {name: profiles.find_obstacle(name, situation) for name in requested}
     for name in test.explore.profiles:
         reasons = [obstacle for profile, obstacle in obstacles.items() if profiles.is_listed(profile, [name])]
@@ -160,7 +167,8 @@ def follows_from_seed(test: Test) -> bool:
 
 def find_situation(test: Test) -> profiles.Situation:
     """Return what exploration has to work with, as far as that is known before the nodes start."""
-    system, specs = test.system_class, test.as_requested.nemesis
+    system = test.system_class
+    specs = test.as_requested.nemesis
     names = [*system.exclude_faults, *(test.explore or Exploration()).excluded]
     excluded = profiles.list_excluded_faults(names, list_custom_faults(system))
     faults = [spec.name for spec in specs if spec.named or spec.name not in excluded]

@@ -12,7 +12,8 @@ from __future__ import annotations
 from splitbrain.harness.environments.base import ClockSetting
 from splitbrain.harness.errors import UsageError
 
-MONOTONIC, LIBFAKETIME = "monotonic", "libfaketime"
+MONOTONIC = "monotonic"
+LIBFAKETIME = "libfaketime"
 
 CLOCKS = ("node", MONOTONIC, LIBFAKETIME)
 

@@ -79,7 +79,10 @@ class CrashRecorder:
         save: Callable[[str, int, bool], Awaitable[object]],
         fetch: Callable[[str, int, Path], Awaitable[None]],
     ) -> None:
-        self._now_ns, self._inspect, self._save, self._fetch = now_ns, inspect, save, fetch
+        self._now_ns = now_ns
+        self._inspect = inspect
+        self._save = save
+        self._fetch = fetch
         self.no_data: str | None = None
         """Set this to the reason if no data is to be copied."""
         self.crashes: defaultdict[str, deque[Crash]] = defaultdict(lambda: deque(maxlen=_MAX_CRASHES))

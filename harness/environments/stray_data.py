@@ -10,7 +10,8 @@ import msgspec
 
 from splitbrain.harness.safety.escape import short
 
-_MAX_DIRECTORIES, _MAX_PATH_LENGTH = 3, 300
+_MAX_DIRECTORIES = 3
+_MAX_PATH_LENGTH = 300
 
 
 class StrayFiles(NamedTuple):
@@ -39,7 +40,10 @@ class StrayDataSearch:
         logs: Sequence[str],
         private: str | None = None,
     ) -> None:
-        self._call, self._list_paths, self._logs, self._private = call, list_paths, logs, private
+        self._call = call
+        self._list_paths = list_paths
+        self._logs = logs
+        self._private = private
         self._watched: set[str] = set()
         self._volumes: dict[str, list[str]] = {}
         self.home = "node.data"
@@ -47,11 +51,13 @@ class StrayDataSearch:
 
     def add_volumes(self, node: str, directories: Iterable[str]) -> None:
         """Leave out these directories, at which the node sees `node.data`."""
-        self._volumes[node], self.home = list(directories), "a volume of the node"
+        self._volumes[node] = list(directories)
+        self.home = "a volume of the node"
 
     async def mark(self, node: str) -> None:
         """Begin a period in which the running node serves updates."""
-        named, ignored = sorted(self._list_paths(node)), [*self._logs, *self._volumes.get(node, ())]
+        named = sorted(self._list_paths(node))
+        ignored = [*self._logs, *self._volumes.get(node, ())]
         await self._call(node, "mark", {"named": named, "private": self._private, "logs": ignored})
 
     async def watch(self, node: str, is_up: bool = False) -> bool:

@@ -73,7 +73,8 @@ class Episodes(Struct, frozen=True):
 
     def _elect(self) -> list[str]:
         """Depose several leaders. Without a known leader, try each node, for widely varying times."""
-        steps, roles = [self._wait(0.5)], self._list_roles()
+        steps = [self._wait(0.5)]
+        roles = self._list_roles()
         for number in range(_ELECTIONS_IN_A_ROW):
             # Mostly partitions, since only a node that keeps running can still act as the leader.
             fault = self.random.choice(self.situation.select("partition", *HOLDING_FAULTS, "kill"))
@@ -92,7 +93,8 @@ class Episodes(Struct, frozen=True):
 
     def _nest(self) -> list[str]:
         """Hold one node, so that requests hang there, while another crashes and forgets them."""
-        random, situation = self.random, self.situation
+        random = self.random
+        situation = self.situation
         if self.data_losses and situation.can_fail_over and "kill" in situation.faults and random.random() < 2 / 3:
             return self._forget()
         held, crashed = random.sample(self._list_roles()[:3], 2)
@@ -172,7 +174,8 @@ class Episodes(Struct, frozen=True):
         """Form a majority that depends on a stale node, crash it as that node catches up, and switch to another."""
         roles = self._list_roles()
         late = roles.pop(0 if self.random.random() < _STALE_LEADER_SHARE else 1)
-        partners, absent = roles[: (len(roles) + 1) // 2], roles[(len(roles) + 1) // 2 :]
+        partners = roles[: (len(roles) + 1) // 2]
+        absent = roles[(len(roles) + 1) // 2 :]
         hold = self.random.choice(self.situation.select(*HOLDING_FAULTS))
         return [
             *(self._wait(0.3), f"start kill on {late}", str(WaitForUpdate(self.patience_s)), self._wait(0.3, 1, 2)),

@@ -43,7 +43,8 @@ class Error(NamedTuple):
     seconds: tuple[float, ...] = (0.5, 1)
 
 
-_SYNCS, _NEED_SPACE = ("sync", "syncdir"), ("write", "create", "allocate")
+_SYNCS = ("sync", "syncdir")
+_NEED_SPACE = ("write", "create", "allocate")
 ERRORS: Final[Mapping[Crash, Error]] = {
     "failed-syncs": Error("disk:fail-lose", _SYNCS, 0),
     "failed-writes": Error("disk:fail:call=write", ("write",), 0),

@@ -19,7 +19,8 @@ def upper_bound(failures: int, runs: int, confidence: float = 0.95) -> float:
         return 1.0
     if failures == 0:
         return -math.expm1(math.log1p(-confidence) / runs)
-    low, high = failures / runs, 1.0
+    low = failures / runs
+    high = 1.0
     for _ in range(_MAX_BISECTION_STEPS):
         middle = (low + high) / 2
         if not low < middle < high:
@@ -40,7 +41,8 @@ def binomial_cdf(failures: int, runs: int, rate: float) -> float:
         return 1.0
     if rate >= 1.0:
         return 0.0
-    log_rate, log_rest = math.log(rate), math.log1p(-rate)
+    log_rate = math.log(rate)
+    log_rest = math.log1p(-rate)
     total = math.fsum(
         math.exp(_compute_log_binomial(runs, count) + count * log_rate + (runs - count) * log_rest)
         for count in range(failures + 1)
@@ -50,9 +52,11 @@ def binomial_cdf(failures: int, runs: int, rate: float) -> float:
 
 def runs_needed(failures: int, rate: float, confidence: float = 0.95) -> int:
     """Return how many runs, with that many failures among them, it takes to bring the bound down to `rate`."""
-    low, high = failures, failures + 1
+    low = failures
+    high = failures + 1
     while upper_bound(failures, high, confidence) > rate:
-        low, high = high, 2 * high
+        low = high
+        high = 2 * high
     while high - low > 1:
         middle = (low + high) // 2
         if upper_bound(failures, middle, confidence) > rate:

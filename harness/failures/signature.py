@@ -102,7 +102,8 @@ def plain_words(message: str, values: Collection[str] = ()) -> str:
 
     Drops quoted and bracketed text, the given `values`, and every word with a digit or a symbol, such as a path.
     """
-    text, count = _mask_values(message.strip(), values).partition("\n")[0][:_MAX_MESSAGE_LENGTH], 1
+    text = _mask_values(message.strip(), values).partition("\n")[0][:_MAX_MESSAGE_LENGTH]
+    count = 1
     while count:  # brackets nest
         text, count = re.subn(_QUOTED_OR_BRACKETED, " ", text)
     words = (word.strip(",;:.!?") for word in text.split())

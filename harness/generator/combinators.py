@@ -180,7 +180,8 @@ class Mix(Struct, frozen=True):
         generators = self.generators
         while generators:
             index = context.random.randrange(len(generators))
-            before, after = generators[:index], generators[index + 1 :]
+            before = generators[:index]
+            after = generators[index + 1 :]
             step = generators[index].next(context)
             if step is not None:
                 return step[0], Mix((*before, step[1], *after))
@@ -215,7 +216,8 @@ def _poll_generators(
     Polling starts at a random generator, so that none can starve the others. With `owners`, each generator may use only
     its own threads. An exhausted generator is skipped or, with `renew`, replaced. Return None if all are exhausted.
     """
-    updated, size = list(generators), len(generators)
+    updated = list(generators)
+    size = len(generators)
     waiting: Waiting | None = None
     start = int(context.random.random() * size)
     for index in range(start - size, start):  # a negative index counts from the end
@@ -463,7 +465,8 @@ class Reserve(_Stateless, frozen=True):
     others: Generator
 
     def next(self, context: Context) -> Step | None:
-        first, rest = context.threads[: self.count], context.threads[self.count :]
+        first = context.threads[: self.count]
+        rest = context.threads[self.count :]
         return Divided((first, rest), (self.reserved, self.others)).next(context)
 
 

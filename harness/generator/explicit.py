@@ -49,7 +49,8 @@ class _Scheduled(Struct, frozen=True):
 
     def next(self, context: Context) -> Step | None:
         """Invoke the earliest due operation whose client is free. Those of busy clients wait, and may be overtaken."""
-        operations, position = self.operations, self.position
+        operations = self.operations
+        position = self.position
         while position < len(operations) and self.origin_ns + operations[position].time_ns <= context.time_ns:
             position += 1
         due = self.waiting + operations[self.position : position]

@@ -112,7 +112,8 @@ def _attempt_to_window(fault: str, skipped: Skipped, origin_ns: int) -> FaultWin
 
 def _fault_to_window(fault: RecordedFault, origin_ns: int, lasting: bool) -> FaultWindow:
     """Return the window in which a recorded fault was active, with times relative to `origin_ns`."""
-    begun, stop = fault.begun, fault.ended
+    begun = fault.begun
+    stop = fault.ended
     begin_ns = (fault.start.invoked_ns if begun.applied_ns is None else begun.applied_ns) - origin_ns
     # A restart may end immediately, but a window must end after it begins.
     stopped_ns = fault.lifted_ns if fault.lifted_ns is not None or stop is None else stop.invoked_ns
@@ -128,7 +129,8 @@ def find_schedule_problems(schedule: Sequence[FaultWindow], custom: Collection[s
 
     `custom` names the faults that the adapter defines, or is None if they are unknown.
     """
-    problems, known_names = [], sort_fault_names([*FAULTS, *(custom or ())])
+    problems = []
+    known_names = sort_fault_names([*FAULTS, *(custom or ())])
     unknown_names: set[str] = set()
     for window in schedule:
         where = f"schedule: {short(window.fault)} at {window.begin_ns / 1e9:g} s"
@@ -178,7 +180,8 @@ class Script(Struct, frozen=True):
         if not self.operations:
             return None
         origin_ns = context.time_ns if self.origin_ns is None else self.origin_ns
-        due_ns, template = origin_ns + self.operations[0][0], self.operations[0][1]
+        due_ns = origin_ns + self.operations[0][0]
+        template = self.operations[0][1]
         if not context.free:
             return PENDING, Script(self.operations, origin_ns)
         if context.time_ns < due_ns:

@@ -78,7 +78,8 @@ def _build_stochastic_ring(nodes: Sequence[Node], random: Random) -> Grudge:
 
 def one_way(components: Components) -> Grudge:
     """Return the grudge in which the first component hears the others, but is not heard by them."""
-    mute, others = components[0], [node for component in components[1:] for node in component]
+    mute = components[0]
+    others = [node for component in components[1:] for node in component]
     return {node: frozenset(mute) for node in others if mute}
 
 

@@ -88,9 +88,11 @@ def fault_rows(events: Sequence[Event]) -> tuple[FaultRow, ...]:
 
 def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
     """Return the results row of a fault: its times, its evidence, and its effect on clients and leaders."""
-    begun, stop = fault.begun, fault.ended
+    begun = fault.begun
+    stop = fault.ended
     begin_ns = fault.start.completed_ns if begun.applied_ns is None else begun.applied_ns
-    effect, ended = Effect((begun.leaders,), (begun.term,)), Ended()
+    effect = Effect((begun.leaders,), (begun.term,))
+    ended = Ended()
     if stop is not None:
         ended = stop.outcome if isinstance(stop.outcome, Ended) else ended
         counts = impact.count_outcomes(begin_ns, stop.completed_ns)

@@ -34,7 +34,8 @@ class Observations(msgspec.Struct, frozen=True):
 
     def increase(self, node: Node, counter: Callable[[NodeObservation], int]) -> int:
         """Return by how much a node's counter has increased since before the fault; 0 if it was reset meanwhile."""
-        before, now = self.before.nodes.get(node), self.now.nodes.get(node)
+        before = self.before.nodes.get(node)
+        now = self.now.nodes.get(node)
         return max(0, counter(now) - (counter(before) if before else 0)) if now else 0
 
     def listeners(self, node: Node) -> Sequence[Listener]:

@@ -341,7 +341,8 @@ def format_spec(spec: NemesisSpec) -> str:
 
 def format_fault(name: str, request: Mapping[str, object]) -> str:
     """Return an item of a list: `clock:offset:leader:offset=2000ms`."""
-    fault, words = fault_type(name), []
+    fault = fault_type(name)
+    words = []
     for key, value in request.items():
         if NODES in request and key == fault.aim() and value not in fault.shapes_for_nodes:
             continue  # the named nodes replace it

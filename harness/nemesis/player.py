@@ -120,14 +120,19 @@ class ScenarioPlayer:
         random: Random,
         is_cancelled: Callable[[], bool],
     ) -> None:
-        self._cluster, self._environment, self._nemesis = cluster, cluster.environment, nemesis
-        self._find_fault, self._watch_updates = find_fault, watch_updates
-        self._random, self._is_cancelled = random, is_cancelled
+        self._cluster = cluster
+        self._environment = cluster.environment
+        self._nemesis = nemesis
+        self._find_fault = find_fault
+        self._watch_updates = watch_updates
+        self._random = random
+        self._is_cancelled = is_cancelled
         self._logs = LogWatcher(self._environment, patterns)
         self._points = PointWatcher(self._environment, random)
         self._roles: dict[str, tuple[Node, ...]] = {}
         self._active: list[str] = []
-        self._played, self._begun = Played(), Begun()
+        self._played = Played()
+        self._begun = Begun()
 
     async def play(self, script: Script, roles: Mapping[str, tuple[Node, ...]]) -> Played:
         """Execute the steps, and then stop the faults that are still active. Lasting faults are left to the runner.
@@ -135,7 +140,8 @@ class ScenarioPlayer:
         If a step fails, the later ones are skipped.
         """
         self._roles, self._played = dict(roles), Played(list(script.steps))
-        trigger, previous_began_ns = None, self._environment.now_ns()
+        trigger = None
+        previous_began_ns = self._environment.now_ns()
         for index in range(len(script.steps)):
             if self._is_cancelled():
                 break
@@ -145,7 +151,8 @@ class ScenarioPlayer:
             except _StepFailedError as error:
                 self._played.problem = f"step {index + 1}: {error}"
                 break
-            previous_began_ns, self._played.completed = began_ns, index + 1
+            previous_began_ns = began_ns
+            self._played.completed = index + 1
         await self._points.end()
         while self._active and not self._is_cancelled():
             await self._stop(self._active[0])
@@ -160,7 +167,8 @@ class ScenarioPlayer:
 
         A line triggers only the next step. A node stays at its point until a step waits for something.
         """
-        step, following = script.steps[index], script.steps[index + 1 : index + 2]
+        step = script.steps[index]
+        following = script.steps[index + 1 : index + 2]
         if not isinstance(step, Start | Stop):
             await self._points.release()
         elif following and isinstance(following[0], WaitForPoint):  # this step is what leads to the point
@@ -191,7 +199,9 @@ class ScenarioPlayer:
         return True
 
     async def _wait_for_update(self, seconds: float, is_episode: bool) -> None:
-        cluster, has_update, remaining_s = self._cluster, self._watch_updates(), seconds
+        cluster = self._cluster
+        has_update = self._watch_updates()
+        remaining_s = seconds
         step_s = _EXIT_POLL_S if is_episode and self._active else seconds
         poll_s = _PROMPT_POLL_S if is_episode and not self._active else _POLL_S
         while not await self._wait_until(has_update, min(step_s, remaining_s), poll_s):
@@ -202,7 +212,8 @@ class ScenarioPlayer:
 
     async def _wait_for_log(self, step: WaitForLog, since_ns: int) -> Trigger | None:
         """Wait for the line. It may have come since the previous step began, because that step is what causes it."""
-        nodes, deadline_ns = self._find_nodes(step.roles), self._deadline_ns(step.seconds)
+        nodes = self._find_nodes(step.roles)
+        deadline_ns = self._deadline_ns(step.seconds)
         while not self._is_cancelled():
             until_ns = min(self._deadline_ns(_POLL_S), deadline_ns)
             if trigger := await self._logs.wait_for_line(step.pattern, nodes, since_ns, until_ns):
@@ -261,13 +272,16 @@ class ScenarioPlayer:
         return _StepFailedError(problem)
 
     async def _have_started(self, nodes: Sequence[Node]) -> bool:
-        statuses, has_leader = await self._cluster.statuses(nodes), self._cluster.system.has_leader
+        statuses = await self._cluster.statuses(nodes)
+        has_leader = self._cluster.system.has_leader
         return all(node in statuses and (statuses[node].leader or not has_leader) for node in nodes)
 
     async def _wait_for_leader(self, seconds: float) -> None:
         """Wait until a node has begun to lead that the last fault has spared. Earlier leaders may still claim to."""
         others = [node for node in self._environment.nodes if node not in self._roles[PREVIOUS]]
-        deadline_ns, earlier, term = self._deadline_ns(seconds), set(self._begun.leaders), self._begun.term
+        deadline_ns = self._deadline_ns(seconds)
+        earlier = set(self._begun.leaders)
+        term = self._begun.term
         while not self._is_cancelled():
             statuses = await self._cluster.statuses(others)
             earlier -= {node for node, status in statuses.items() if not status.leads or status.term > term}
@@ -281,7 +295,8 @@ class ScenarioPlayer:
 
     async def _start(self, fault: RecurringFault, roles: Roles, trigger: Trigger | None) -> None:
         """Start the fault, retrying for a while if its targets are not available, for example during a restart."""
-        name, request = fault.fault.name, dict[str, object](random_request(fault, self._random))
+        name = fault.fault.name
+        request = dict[str, object](random_request(fault, self._random))
         if roles:
             request |= {str(fault.fault.aim()): "one", **fault.given, NODES: self._find_nodes(roles)}
         if trigger is not None:

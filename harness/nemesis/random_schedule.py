@@ -287,7 +287,8 @@ def fault_generator(
     """
     types = dict.fromkeys(fault.fault.name for fault in faults)
     cycles = tuple(build_cycle(*(fault for fault in faults if fault.fault.name == name)) for name in types)
-    share, half_s = 1 / (len(cycles) + 1), math.inf if limit_s is None else limit_s / 2
+    share = 1 / (len(cycles) + 1)
+    half_s = math.inf if limit_s is None else limit_s / 2
     first_s = tuple(min(cycle.fault.interval_s, half_s) * share * turn for turn, cycle in enumerate(cycles, 1))
     return Interleaved(cycles, first_s, limit_s, is_adaptive=is_adaptive)
 
@@ -337,7 +338,8 @@ class UntilProved(Struct, frozen=True):
 
         A start that was not skipped removes one fault from `missing`.
         """
-        name, is_complete = event.f.partition("-")[2], NEMESIS in context.free
+        name = event.f.partition("-")[2]
+        is_complete = NEMESIS in context.free
         outcome = parse_outcome(event) if is_complete else None
         if event.f == start_operation(name):
             is_unproved = not is_complete or _is_unproved(event)

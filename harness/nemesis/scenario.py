@@ -263,7 +263,8 @@ def _parse_start(item: str, roles: Roles, custom: Collection[str] | None) -> Sta
     specs = parse_single_fault(item, _UNUSED_INTERVAL_S, custom)
     if len(specs) != 1 or not specs[0].named:
         raise ValueError("name exactly one fault; `splitbrain nemesis` lists them with their options")
-    spec, fault = specs[0], fault_type(specs[0].name)
+    spec = specs[0]
+    fault = fault_type(specs[0].name)
     if has_trigger(fault, spec.given) or ":interval=" in item:
         raise ValueError("the steps decide when a fault begins, so it cannot have an interval or a trigger")
     if roles and spec.lasting:
@@ -297,7 +298,8 @@ def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
         raise ValueError(f"{step.spec.name} cannot be lasting, because an earlier step starts it too")
     if _is_lasting(step) and (problem := find_lasting_problem(list_specs([*earlier, step]))):
         raise ValueError(problem)
-    roles, has_started = _list_roles(step), any(isinstance(other, Start) for other in earlier)
+    roles = _list_roles(step)
+    has_started = any(isinstance(other, Start) for other in earlier)
     if PREVIOUS in roles and not has_started:
         raise ValueError(f"`{PREVIOUS}` means the nodes of the last `start` step, but there is none")
     if isinstance(step, WaitForLeader) and not has_started:

@@ -97,7 +97,8 @@ class TriggerScheduler:
         self, phase: Awaitable[None], faults: Sequence[RecurringFault], schedule: Schedule | None
     ) -> None:
         """Await `phase` while injecting triggered faults: those of the schedule if there is one, else at random."""
-        environment, done = self._environment, self._environment.future()
+        environment = self._environment
+        done = self._environment.future()
         triggered = {fault.fault.name: fault for fault in faults if fault.has_trigger and schedule is None}
         windows = [window for window in schedule or () if window.has_trigger]
         requests = [*(fault.given for fault in triggered.values()), *(window.asked for window in windows)]
@@ -153,7 +154,9 @@ class TriggerScheduler:
 
     async def _inject_after_lines(self, fault: RecurringFault, logs: LogWatcher) -> None:
         """Inject the fault whenever a node logs a matching line while it is not active, for its usual duration."""
-        name, pattern, after_ns = fault.fault.name, str(fault.given[ON]), self._origin_ns
+        name = fault.fault.name
+        pattern = str(fault.given[ON])
+        after_ns = self._origin_ns
         while trigger := await logs.wait_for_trigger(pattern, after_ns, self._deadlines.last_begin_ns):
             after_ns = self._environment.now_ns()
             completion = await self._start(name, random_request(fault, self._random), trigger=trigger)
@@ -223,8 +226,11 @@ class TriggerScheduler:
         Repeats until shortly before the time limit. The event's policy, or an armed follow-up, shapes the fault's kind,
         its duration and the cooldown after it.
         """
-        random, last_ns, name = self._random, self._deadlines.last_begin_ns, fault.fault.name
-        event_filter, interval_s = str(fault.given.get("record", ANY)), min(fault.interval_s, self._limit_s / 2)
+        random = self._random
+        last_ns = self._deadlines.last_begin_ns
+        name = fault.fault.name
+        event_filter = str(fault.given.get("record", ANY))
+        interval_s = min(fault.interval_s, self._limit_s / 2)
         await self._sleep(interval_s / 4)
         while self._after_ns(_RETRY_S) < last_ns and not self._has_ended_early():
             trigger = await self._watcher.wait_for_trigger(

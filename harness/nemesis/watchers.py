@@ -47,7 +47,8 @@ class TraceWatcher:
         With `ANY`, matching events are sampled at random. An event that a follow-up fault is waiting for is always
         taken. The call replaces the subscription, and sleeps for a short random time after the event.
         """
-        environment, probabilities = self._environment, _trigger_probabilities(event_filter)
+        environment = self._environment
+        probabilities = _trigger_probabilities(event_filter)
         self.follow(event_filter)
         stale_ns = 0 if environment.is_simulated else _STALE_EVENT_NS
         until_ns -= int(_MAX_DELAY_S * 1e9) + 1
@@ -150,7 +151,8 @@ class LogWatcher:
         self._wake()
 
     def _wake(self) -> None:
-        waiters, self._waiters = self._waiters, []
+        waiters = self._waiters
+        self._waiters = []
         for waiter in waiters:
             if not waiter.done():  # it may have been cancelled
                 waiter.set_result(None)
@@ -179,7 +181,9 @@ class PointWatcher:
 
     async def wait_for_trigger(self, watch: PointWatch, is_over: Callable[[], bool]) -> Trigger | None:
         """Wait until one of the watched nodes is held, or until `is_over()`. Then end the watch on all nodes."""
-        environment, points, trigger = self._environment, self._points, None
+        environment = self._environment
+        points = self._points
+        trigger = None
         while trigger is None and not is_over():
             for node in self._random.sample(watch.nodes, len(watch.nodes)):
                 if point := await points.claim(node, environment.now_ns()):
@@ -187,7 +191,8 @@ class PointWatcher:
                     break
             else:
                 await environment.sleep(_POINT_POLL_S)
-        passed, self._is_watching = await environment.on_all(environment.nodes, points.unwatch), False
+        passed = await environment.on_all(environment.nodes, points.unwatch)
+        self._is_watching = False
         self.passed = group_contexts(
             (point, context) for node in watch.nodes for point, contexts in passed[node].items() for context in contexts
         )
@@ -202,6 +207,7 @@ class PointWatcher:
 
     async def release(self) -> None:
         """Release the node that was held last, unless a fault has killed it."""
-        node, self._held = self._held, None
+        node = self._held
+        self._held = None
         if node is not None:
             await self._points.release(node)

@@ -80,7 +80,8 @@ class Nemesis:
         limit_s = _PENDING_UNDO_TIMEOUT_S if kind.needs_majority else _POLL_S
         if name in self._pending_undos and (remains := await self.settle(limit_s)):
             return Completion("info", value=Skipped(asked, remains))
-        fault, recorded = kind.from_request(asked), None if resolved is None else kind.decode_injection(resolved)
+        fault = kind.from_request(asked)
+        recorded = None if resolved is None else kind.decode_injection(resolved)
 
         async def begin(announce: Announce) -> FaultOutcome:
             outcome = await self._controller.begin(fault, recorded, announce, trigger)
@@ -137,7 +138,8 @@ class Nemesis:
         """
         if self._is_closed:
             return Completion("info", value=Skipped(reason="the run is over"))
-        event, is_invoked = Event(type="info", process=NEMESIS, f=f, value=value), False
+        event = Event(type="info", process=NEMESIS, f=f, value=value)
+        is_invoked = False
 
         def invoke() -> None:
             nonlocal is_invoked

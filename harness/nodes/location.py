@@ -35,7 +35,8 @@ It never changes, so that a firewall between machines can be opened for it once 
 SHUTDOWN_TIMEOUT_S: Final = 10.0
 """How long a node gets to exit after SIGTERM, by default. Docker allows the same."""
 
-_RUNNER, _CONTROL = "_runner", "_control"
+_RUNNER = "_runner"
+_CONTROL = "_control"
 
 _MAX_OUTPUT_CHARACTERS = 300
 

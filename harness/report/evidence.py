@@ -121,7 +121,8 @@ class Loss(Struct, frozen=True):
 
     def summarize(self) -> str:
         """Return the totals, such as `8,192 bytes in 2 files and 1 directory operation`, or `nothing`."""
-        files, names = len(self.files) + self.more_files, len(self.names) + self.more_names
+        files = len(self.files) + self.more_files
+        names = len(self.names) + self.more_names
         parts = [f"{_count(self.bytes, 'byte')} in {_count(files, 'file')}"] if self.bytes or files else []
         parts += [_count(names, "directory operation")] if names else []
         return " and ".join(parts) or "nothing"

@@ -79,7 +79,8 @@ def _draw_counterexample(axes: Axes, data: PageData) -> None:
     times = sorted({time for span in spans for time in span if time is not None})
     position = {time: float(number) for number, time in enumerate(times)}
     for row, (index, (call, end)) in enumerate(zip(indexes, spans, strict=True)):
-        left, right = position[call], len(times) - 0.5 if end is None else position[end]
+        left = position[call]
+        right = len(times) - 0.5 if end is None else position[end]
         colour = COLOURS[("ok", "fail", "info")[operations.status[index]]]
         axes.barh(row, max(right - left, 0.05), left=left, height=0.4, color=colour)
         label = _sanitize_label(_format_operation(data, index), MAX_OPERATION_LENGTH)
@@ -112,10 +113,8 @@ def _draw_latency(axes: Axes, data: PageData) -> None:
         indexes = [
             index for index, took in enumerate(operations.took_us) if took > 0 and operations.status[index] == number
         ]
-        times, took = (
-            [calls[index] / 1000 for index in indexes],
-            [operations.took_us[index] / 1000 for index in indexes],
-        )
+        times = [calls[index] / 1000 for index in indexes]
+        took = [operations.took_us[index] / 1000 for index in indexes]
         axes.scatter(times, took, s=3, marker="o" if status == "ok" else "x", color=COLOURS[status], rasterized=True)
     _draw_quantiles(axes, data)
     axes.set_yscale("log")

@@ -42,7 +42,8 @@ def render_shrink_summary(summary: Summary) -> list[str]:
 
 def render_comparison(summary: Summary) -> list[str]:
     """Return what the shrunk run really has, and how it differs from the original. The summary may be untrusted."""
-    after, saved = summary.after, summary.saved
+    after = summary.after
+    saved = summary.saved
     if after is None or saved is None:  # earlier releases recorded only the size of the test
         return [f"shrunk         {summary.before.format_change(after)}"] if after else []
     contents = f"{_count(saved.operations, 'operation')} with the final reads, {_count(saved.faults, 'fault')}"

@@ -183,7 +183,8 @@ def _summarize_errors(errors: Sequence[ErrorShare]) -> list[str]:
     """Return one line, if clients had errors. Faults cause them, so they are seldom of interest."""
     if not errors:
         return []
-    count, share = sum(entry.count for entry in errors), sum(entry.share for entry in errors)
+    count = sum(entry.count for entry in errors)
+    share = sum(entry.share for entry in errors)
     most = f"{errors[0].count} x {escape.short(errors[0].error, 100)}"
     return [f"errors         {count} ({share:.1%} of operations); most often {most}"]
 
@@ -228,7 +229,8 @@ def _render_rounds(rounds: Sequence[Round]) -> list[str]:
     """Return how many rounds of a scenario ran, the roles in the last one, and how many were incomplete."""
     if not rounds:
         return []
-    nodes, problems = rounds[-1].nodes, [played.problem for played in rounds if played.problem]
+    nodes = rounds[-1].nodes
+    problems = [played.problem for played in rounds if played.problem]
     roles = ", ".join(f"{role} {node}" for role, node in zip(list_single_roles(len(nodes)), nodes, strict=False))
     lines = [f"rounds         {len(rounds)} in {measure_rounds(rounds):.1f} s" + (roles and f"; in the last: {roles}")]
     return lines + ([f"incomplete     {len(problems)} of the rounds; {problems[-1]}"] if problems else [])

@@ -38,7 +38,8 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
         warnings["damage"] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
     if observations.silent and results.faults:
-        nodes, advice = ", ".join(observations.silent), "define `status` to tell a follower from a broken node"
+        nodes = ", ".join(observations.silent)
+        advice = "define `status` to tell a follower from a broken node"
         warnings["silent"] = f"no client of {nodes} succeeded after the faults, so recovery is not confirmed; {advice}"
     if observations.has_unconfirmed_members:
         warnings["members"] = "no change of membership was confirmed; let the leader's `status` report `members`"

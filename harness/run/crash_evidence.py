@@ -75,7 +75,9 @@ def choose_crashes(crashes: Sequence[Crash], periods: Sequence[tuple[float, floa
         has_error = any(each.outcome == FAILED and each.time > crash.began for each in crash.operations or ())
         return crash.has_exited and crash.began > served_s and crash.number > 1 and not has_error
 
-    candidates, chosen, earlier = [crash for crash in crashes if not is_failed_start(crash)], dict[int, Crash](), 0
+    candidates = [crash for crash in crashes if not is_failed_start(crash)]
+    chosen = dict[int, Crash]()
+    earlier = 0
     for begin_s, end_s in periods:
         before = [crash for crash in candidates if (crash.began if crash.has_exited else crash.time) <= end_s]
         first = [crash for crash in before if crash.time >= begin_s][:1]

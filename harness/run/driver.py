@@ -87,7 +87,8 @@ class Driver:
 
     def _advance(self) -> None:
         """Start every operation that is due, and set an alarm for the next one."""
-        runtime, interpreter = self._runtime, self._interpreter
+        runtime = self._runtime
+        interpreter = self._interpreter
         if self._finished is None:
             return
         while True:
@@ -129,9 +130,11 @@ class Driver:
 
     async def _execute_in_batches(self, thread: Thread, operation: _Operation | None) -> None:
         """Execute the operation, and further ones for as long as the thread's next one is due at once."""
-        runtime, recorder = self._runtime, self._recorder
+        runtime = self._runtime
+        recorder = self._recorder
         while operation is not None:
-            planned, invocation = operation.planned, operation.invocation
+            planned = operation.planned
+            invocation = operation.invocation
             if invocation is None:
                 await self._workers[thread].prepare()
                 invocation = self._buffer_invocation(planned)
@@ -140,7 +143,8 @@ class Driver:
             event = self._interpreter.complete(planned, completion, runtime.now_ns())
             if thread != NEMESIS:
                 recorder.buffer(event)
-            self._next_operations[thread], self._has_new_completions = None, True
+            self._next_operations[thread] = None
+            self._has_new_completions = True
             await runtime.sleep(0)  # so that the other threads whose replies have arrived complete before the poll
             if self._has_new_completions:
                 self._has_new_completions = False
@@ -219,7 +223,8 @@ class Worker:
         """
         if self._client is None and not self._open_error:
             await self.prepare()
-        problem, self._open_error = self._open_error, ""
+        problem = self._open_error
+        self._open_error = ""
         if self._client is None:
             return Completion("fail", error=problem)
         completion = await self._carry_out(self._client, operation)

@@ -177,7 +177,9 @@ def list_simulated_kinds(test: Test, names: Iterable[str]) -> set[tuple[str, str
 
     A fault that has no kinds gets an empty one.
     """
-    system, limits, kinds = test.system_class, find_simulator_limits(test), set[tuple[str, str]]()
+    system = test.system_class
+    limits = find_simulator_limits(test)
+    kinds = set[tuple[str, str]]()
     for name in names:
         alone = replace(test, nemesis=(NemesisSpec(name, {}, interval_s=1.0),), optional_faults=())
         with suppress(UsageError):  # none of its kinds is possible

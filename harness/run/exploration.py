@@ -54,9 +54,12 @@ class ExploredRounds:
         assert test.profile is not None
         asked = test.as_requested
         subject = name_subject(system.name, len(asked.nodes), asked.workload, asked.mutant, asked.tuning)
-        self._test, self._profile, self._memory = test, test.profile, Memory(directory.store, subject, say)
+        self._test = test
+        self._profile = test.profile
+        self._memory = Memory(directory.store, subject, say)
         self._has_points = self._profile in profiles.POINT_PROFILES
-        self._campaign, self._is_stressed = _find_campaign(directory), test.tuning != asked.tuning
+        self._campaign = _find_campaign(directory)
+        self._is_stressed = test.tuning != asked.tuning
         self.fault_specs = test.nemesis
         self.random = Random(f"{test.seed}/scenario")
         self.substitutes = SubstituteRounds()
@@ -89,7 +92,9 @@ class ExploredRounds:
         return f"{obstacle}: {cause}" if cause else obstacle
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
-        test, is_first, self._began_ns = self._test, not self._began_ns, cluster.environment.now_ns() or 1
+        test = self._test
+        is_first = not self._began_ns
+        self._began_ns = cluster.environment.now_ns() or 1
         if self.substitutes.is_pending:
             return self.substitutes.choose_script()
         if is_first and test.behaviour_revision and self._profile == profiles.NESTED:
@@ -126,7 +131,8 @@ class ExploredRounds:
 
     async def _survey(self, cluster: Cluster) -> None:
         """Learn the points that the nodes come to before the episode's first fault."""
-        environment, points = cluster.environment, cluster.environment.points
+        environment = cluster.environment
+        points = cluster.environment.points
         assert points is not None
         with suppress(EnvironmentFailure):  # the episode reports it
             before = await points.count_contexts(environment.nodes)
@@ -138,7 +144,8 @@ class ExploredRounds:
 
     async def _time_restart(self, cluster: Cluster) -> None:
         """Measure how long the first node that is restarted takes to answer."""
-        environment, downtime = cluster.environment, cluster.ledger.downtime
+        environment = cluster.environment
+        downtime = cluster.ledger.downtime
         while True:
             down = next((down for down in downtime if down.cause != PAUSED and down.end < math.inf), None)
             if down is not None and await cluster.statuses([down.node]):
@@ -259,7 +266,8 @@ class ExploredRounds:
         if results.points:
             with self._memory.open() as sweep:
                 sweep.note_seen(row.point for row in results.points)
-        situation, counts = find_situation(self._test), Counter(self._retried)
+        situation = find_situation(self._test)
+        counts = Counter(self._retried)
         requests = [
             Request(POINT, name, True, count, f"{count} episodes aimed at it") for name, count in counts.items()
         ]

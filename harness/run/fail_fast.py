@@ -40,7 +40,8 @@ class ViolationWatch:
     def __init__(self, cluster: Cluster, workload: Workload, recorder: HistoryFile, policy: ExitPolicy) -> None:
         self.seen_ns: int | None = None
         """When a violation was first seen."""
-        self._cluster, self._environment = cluster, cluster.environment
+        self._cluster = cluster
+        self._environment = cluster.environment
         self._workload = workload
         self._recorder = recorder
         self._policy = policy

@@ -56,7 +56,8 @@ class FinalReads(msgspec.Struct, frozen=True):
 
     async def check_lasting(self, observations: RunObservations) -> None:
         """Record which keys the cluster does not serve under its lasting faults, and why it may be right not to."""
-        cluster, began_ns = self.cluster, self._now_ns()
+        cluster = self.cluster
+        began_ns = self._now_ns()
         await self._poll_exits()
         lost = await cluster.list_lost(cluster.list_required())
         deadline_ns = 0 if lost else began_ns + int(self.test.recovery_limit_s * 1e9)
@@ -82,15 +83,18 @@ class FinalReads(msgspec.Struct, frozen=True):
         Failed operations are retried, since the leader may change at any time. If a node exits meanwhile, all is done
         again, because its deployment may restart it. The system's own probe comes last, with a fresh `limit_s`.
         """
-        cluster, began_ns = self.cluster, self._now_ns()
-        end_ns, exited = began_ns + int(limit_s * 1e9), list[Node]()
+        cluster = self.cluster
+        began_ns = self._now_ns()
+        end_ns = began_ns + int(limit_s * 1e9)
+        exited = list[Node]()
         while True:
             problem = await cluster.wait_healthy(max(end_ns - self._now_ns(), 0) / 1e9)
             if problem is None and (
                 down := [node for node in exited if not await cluster.environment.is_running(node)]
             ):
                 problem = await self._describe_exits(down)
-            observations.unrecovered, observations.absent = problem, cluster.damaged.absent
+            observations.unrecovered = problem
+            observations.absent = cluster.damaged.absent
             exited = await self._read_keys(observations, end_ns, limit_s)
             if problem is not None or not exited:
                 break
@@ -108,7 +112,9 @@ class FinalReads(msgspec.Struct, frozen=True):
 
     async def _read_keys(self, observations: RunObservations, end_ns: int, limit_s: float) -> list[Node]:
         """Read every key, and at every node. Return the nodes that should have stayed up meanwhile, but did not."""
-        cluster, began_ns, deadline_ns = self.cluster, self._now_ns(), end_ns
+        cluster = self.cluster
+        began_ns = self._now_ns()
+        deadline_ns = end_ns
         stranded = self._list_client_nodes() <= {*observations.absent}
         if (attempts := cluster.environment.policy.min_final_attempts) is not None:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
@@ -134,27 +140,33 @@ class FinalReads(msgspec.Struct, frozen=True):
 
     async def catch_up(self, limit_s: float, exit_count: int) -> None:
         """Let reads that may lag catch up, while the system has no excuse: no fault is active, and no node exits."""
-        workload, cluster = self.workload, self.cluster
+        workload = self.workload
+        cluster = self.cluster
         if not isinstance(workload, CatchesUp) or any(f.undo_error for f in recorded_faults(self.recorder.events())):
             return
 
         def has_exit() -> bool:
             return any(node_exit.node in required for node_exit in cluster.exits.seen[exit_count:])
 
-        required, present = cluster.list_required(), self._list_client_nodes().difference(cluster.damaged.absent)
+        required = cluster.list_required()
+        present = self._list_client_nodes().difference(cluster.damaged.absent)
         generator = workload.catch_up_generator(self._build_pace(), limit_s)
         await self.driver.drive(Until(has_exit, self._restrict(generator, present)))
 
     async def request_all_keys(self, deadline_ns: int) -> Sequence[Key]:
         """Run the final operations on every key, until the deadline or a node's exit. Return the unserved keys."""
-        recorder, workload, exit_count = self.recorder, self.workload, len(self.cluster.exits.seen)
-        keys, first_index = self._list_keys(), len(recorder.events())
+        recorder = self.recorder
+        workload = self.workload
+        exit_count = len(self.cluster.exits.seen)
+        keys = self._list_keys()
+        first_index = len(recorder.events())
         unserved: Sequence[Key] = keys
         working = self._list_client_nodes().difference(self.cluster.ledger.list_excused(RECOVERY))
         # An excused node need not answer. But every other attempt has all clients, which a custom workload may need.
         choices = cycle([working, None] if working and working != self._list_client_nodes() else [None])
         while unserved:
-            began_ns, generator = self._now_ns(), workload.final_generator(unserved, self._build_pace())
+            began_ns = self._now_ns()
+            generator = workload.final_generator(unserved, self._build_pace())
             await self.driver.drive(self._restrict(generator, nodes) if (nodes := next(choices)) else generator)
             unserved = workload.unserved(keys, recorder.events(first_index))
             if self._now_ns() >= deadline_ns or (unserved and await self._poll_exits(exit_count)):
@@ -173,8 +185,11 @@ class FinalReads(msgspec.Struct, frozen=True):
         If only the leader may serve, or the node is excused, silence is no problem. But it is recorded unless `status`
         vouches for the node.
         """
-        cluster, keys, first_index = self.cluster, self._list_keys()[-1:], len(self.recorder.events())
-        shared, required = self._list_shared_operations(), cluster.served_ns.keys() & cluster.list_required()
+        cluster = self.cluster
+        keys = self._list_keys()[-1:]
+        first_index = len(self.recorder.events())
+        shared = self._list_shared_operations()
+        required = cluster.served_ns.keys() & cluster.list_required()
         nodes = filterfalse(cluster.ledger.is_down, self._list_client_nodes().difference(observations.absent))
         silent = sorted(nodes) if keys and (shared or not cluster.has_status) else []
         while True:

@@ -33,8 +33,12 @@ def run_first_starts(
     renew: Callable[[int], tuple[Environment, System]],
 ) -> Results:
     """Do what `runner.run` does, on new clusters from `renew`, until one fails or the time limit has passed."""
-    kept, now_ns = {DEFINITION, *(path.name for path in directory.path.iterdir())}, environment.now_ns
-    control, points, misses, deadline_ns = None, list[PointRow](), 0, 0
+    kept = {DEFINITION, *(path.name for path in directory.path.iterdir())}
+    now_ns = environment.now_ns
+    control = None
+    points = list[PointRow]()
+    misses = 0
+    deadline_ns = 0
     source = create_source(test, system, directory, environment.say)
     assert source is not None
     for number in count():
@@ -43,7 +47,8 @@ def run_first_starts(
         results = source.amend(results)
         points = sum_point_rows([*points, *(results.points or ())])
         if control is None:
-            control, deadline_ns = session.observations, now_ns() + int(test.time_limit_s * 1e9)
+            control = session.observations
+            deadline_ns = now_ns() + int(test.time_limit_s * 1e9)
         control.hits = session.observations.hits
         misses = 0 if results.faults or not number else misses + 1
         has_passed = results.verdict is Verdict.VALID if results.faults else _is_valid_without_faults(results)

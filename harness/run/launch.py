@@ -111,7 +111,8 @@ def settle_timeouts(test: Test, system: System) -> Test:
     The test's values apply, except those that no option overrides and that the instance sets differently from its
     class, in `__init__` or with a property.
     """
-    of_class, of_instance = read_timeouts(type(system))._asdict(), read_timeouts(system)._asdict()
+    of_class = read_timeouts(type(system))._asdict()
+    of_instance = read_timeouts(system)._asdict()
     own = {name: value for name, value in of_instance.items() if value != of_class[name]}
     timeouts = test.timeouts._replace(**own | test.timeout_options)
     for name, value in timeouts._asdict().items():

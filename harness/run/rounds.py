@@ -83,7 +83,8 @@ def measure_rounds(rounds: Sequence[Round]) -> float:
 
 def watch_updates(recorder: HistoryFile, is_update: Callable[[Event], bool]) -> Callable[[], bool]:
     """Return a function that says whether an update has been invoked since this call, and has succeeded."""
-    index, updating = len(recorder.peek()), dict[Process, bool]()
+    index = len(recorder.peek())
+    updating = dict[Process, bool]()
 
     def has_update() -> bool:
         nonlocal index
@@ -112,8 +113,10 @@ class RoundPlayer(msgspec.Struct, frozen=True):
 
     async def play(self, operations: Generator, script: Script) -> tuple[Round, Played]:
         """Run the operations while the steps are played. The round that is returned ends with the steps."""
-        environment, has_leader = self.cluster.environment, self.cluster.system.has_leader
-        begin_s, first_index = environment.now_ns() / 1e9, len(self.recorder.peek())
+        environment = self.cluster.environment
+        has_leader = self.cluster.system.has_leader
+        begin_s = environment.now_ns() / 1e9
+        first_index = len(self.recorder.peek())
         nodes = await self._order_by_role() if has_leader else environment.nodes
         if nodes is None:
             return Round(begin_s, environment.now_ns() / 1e9), Played(problem="no node claimed to be the leader")

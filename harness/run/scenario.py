@@ -21,7 +21,8 @@ class ScenarioRounds:
     """See `RoundSource`. A scenario with a step that is not possible is refused, so nothing can be in its way."""
 
     def __init__(self, test: Test) -> None:
-        self._rounds, self._time_limit_s = split_rounds(test.steps), test.time_limit_s
+        self._rounds = split_rounds(test.steps)
+        self._time_limit_s = test.time_limit_s
         self._count = 0
         self.substitutes = SubstituteRounds()
         self.fault_specs = tuple(list_specs(test.steps))

@@ -140,7 +140,9 @@ class Session:
         )
         self.leftovers: str | None = None
         """If teardown was incomplete, a hint on how to remove what it left behind."""
-        self._issued, self._source, self._control = issued, source, control
+        self._issued = issued
+        self._source = source
+        self._control = control
         self._fault_specs = test.nemesis if source is None else source.fault_specs
         self._first_script: Script | None = None
         self._first_start: Played | None = None
@@ -278,7 +280,8 @@ class Session:
 
     async def _run_lasting_faults(self, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]) -> None:
         """Start the lasting faults, if any, end all others, and record which keys the cluster then fails to serve."""
-        test, began_ns = self.test, self.observations.began_ns or 0
+        test = self.test
+        began_ns = self.observations.began_ns or 0
         if lasting := [fault for fault in faults if fault.is_lasting]:
             recorded = explicit_schedule.lasting_generator(test.schedule or (), began_ns)
             at_random = random_schedule.lasting_generator(lasting, Random(f"{test.seed}/lasting"))
@@ -398,13 +401,16 @@ class Session:
         self, source: RoundSource, driver: Driver, injector: Nemesis, faults: Sequence[RecurringFault]
     ) -> None:
         """Play rounds until one fails, or until the source has no more."""
-        cluster, observations, is_single = self.cluster, self.observations, self.test.crashes_first_start
+        cluster = self.cluster
+        observations = self.observations
+        is_single = self.test.crashes_first_start
         with closing(self._create_player(source, injector, faults)) as player:
             nodes = min(self.test.concurrency, len(self.test.nodes)) if self._policy.watches_exits else 0
             rounds = RoundPlayer(cluster, driver, player, self.recorder, source.random, self._should_end_early, nodes)
             while True:
                 script = await self._choose_script(source)
-                is_early, pace = awaits_first_update(script.steps) and not observations.rounds, self._pace
+                is_early = awaits_first_update(script.steps) and not observations.rounds
+                pace = self._pace
                 pace = msgspec.structs.replace(pace, rate=min(pace.rate, _EARLY_RATE)) if is_early else pace
                 timing, played = await rounds.play(self._workload.generator(pace), script)
                 played = self._first_start or played
@@ -444,15 +450,14 @@ class Session:
 
     async def _crash_first_start(self, script: Script) -> bool:
         """Play the steps, and return whether they reached their point. The cluster must form after that."""
-        source, cluster, observations, faults = (
-            self._source,
-            self.cluster,
-            self.observations,
-            await self._select_faults(),
-        )
+        source = self._source
+        cluster = self.cluster
+        observations = self.observations
+        faults = await self._select_faults()
         assert source is not None
         assert self._control is not None
-        observations.began_ns, observations.is_first_start = self.environment.now_ns(), True
+        observations.began_ns = self.environment.now_ns()
+        observations.is_first_start = True
         observations.system_version = self._control.system_version
         with (
             closing(self._create_nemesis()) as injector,
@@ -578,7 +583,8 @@ class Session:
         """
         self._has_unhealed_fault = any(fault.undo_error for fault in recorded_faults(self.recorder.events()))
         killed = await monitors.describe_external_kills(self.cluster)
-        events, limit_s = self.recorder.events(), self.test.recovery_limit_s
+        events = self.recorder.events()
+        limit_s = self.test.recovery_limit_s
         is_futile = self._has_unhealed_fault or killed or not self._may_serve_clients(events)
         if is_futile or liveness.find_never_answered(events) or membership_problem:
             return min(limit_s, _SHORT_RECOVERY_LIMIT_S)
@@ -682,7 +688,8 @@ class Session:
 
         Raises `UsageError` if an explicitly named one cannot be injected.
         """
-        environment, obstacles = self.environment, await self.environment.find_obstacles()
+        environment = self.environment
+        obstacles = await self.environment.find_obstacles()
         if any(isinstance(step, WaitForLog) for step in self.test.steps) and Capability.LOGS in obstacles:
             raise UsageError(f"scenario: it cannot wait for a log line: {obstacles[Capability.LOGS]}")
         test = msgspec.structs.replace(self.test, nemesis=self._fault_specs)
@@ -742,7 +749,8 @@ class Session:
         The generator also ends the main phase: at the time limit, or later if the schedule has overtime or late faults,
         or while a random fault is unproved or, for a limited time, has not been injected yet.
         """
-        limit_s, recorded = self.test.time_limit_s, self.test.schedule
+        limit_s = self.test.time_limit_s
+        recorded = self.test.schedule
         if recorded is not None:
             return explicit_schedule.main_phase_generator(operations, recorded, limit_s, triggers.is_finished)
         if not faults:
@@ -754,7 +762,8 @@ class Session:
 
     def _create_worker(self, thread: int) -> Worker:
         """Return the worker of a thread. Threads are assigned to nodes round-robin."""
-        node, limit_s = self.test.nodes[thread % len(self.test.nodes)], self.test.operation_timeout_s
+        node = self.test.nodes[thread % len(self.test.nodes)]
+        limit_s = self.test.operation_timeout_s
         carry_out = self._workload.carry_out if self.test.operations is None else self._execute_scripted
 
         async def serve(client: Client, operation: Event) -> Completion:

@@ -149,7 +149,8 @@ def require_inside(root: Path, path: Path) -> Path:
     """
     if path.is_symlink():
         raise BadRecord(path, "a symbolic link, which is never followed to change a file")
-    real, real_root = path.resolve(), root.resolve()
+    real = path.resolve()
+    real_root = root.resolve()
     if real == real_root or not real.is_relative_to(real_root):
         raise BadRecord(path, f"outside {short(str(root), 500)}")
     return path

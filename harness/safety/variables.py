@@ -90,10 +90,12 @@ class Variables:
 
     def replace(self, text: str, name_format: str, escape: Callable[[str], str] = str) -> str:
         """Return the text with each value's name in that format. `escape` is applied to what is between them."""
-        parts, position = [], 0
+        parts = []
+        position = 0
         for match in self._pattern.finditer(text):
             self.used.add(name := self._names[match[0]])
-            before, position = text[position : match.start()], match.end()
+            before = text[position : match.start()]
+            position = match.end()
             parts += [before and escape(before), name_format.format(name)]
         return "".join(parts) + (escape(text[position:]) if position < len(text) or not parts else "")
 

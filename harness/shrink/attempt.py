@@ -89,7 +89,8 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproductio
     cluster has not recovered, the test is run again with the full limit. Raises `RefusedError` if a program cannot be
     simulated.
     """
-    quick_test, has_programs = _shorten_recovery(test) if hurry else test, test.simulates_programs
+    quick_test = _shorten_recovery(test) if hurry else test
+    has_programs = test.simulates_programs
     issued: list[ScheduledOperation] = []
     began_s = measure_cpu_s(has_programs)
     with scratch_directory() as run:
@@ -101,7 +102,8 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproductio
         # Programs see the status requests that choose a target, so resolving the targets would change their run.
         windows = test.schedule if has_programs and test.schedule is not None else read_artefact(run).schedule
         explicit_test = variants.make_explicit(test, windows, issued)
-        at_ns, leader = violation_ns(run, target), timeline.first_leader(run)
+        at_ns = violation_ns(run, target)
+        leader = timeline.first_leader(run)
     faults = max(len(test.schedule or ()), len(results.faults))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
     caveat = _find_caveat(test, results)

@@ -40,7 +40,8 @@ def generate_candidate(test: Test, at_ns: int | None, number: int, random: Rando
     lasting = [fault for fault in test.schedule or () if fault.lasting]
     transient = [fault for fault in test.schedule or () if not fault.lasting and fault.begin_ns <= at_ns]
     if number < 2 or not transient:
-        windows, end_ns = [], 1000 * MS
+        windows = []
+        end_ns = 1000 * MS
     elif is_simple or random.random() < 0.5:
         windows = list(_sample_faults(transient, 1 if is_simple else random.choice((1, 2, 2, 3, 3)), random))
         end_ns = max(fault.end_ns or 0 for fault in windows) + random.choice((300, 1000)) * MS
@@ -71,7 +72,8 @@ def generate_program_candidate(test: Test, at_ns: int | None, number: int, rando
     transient = [fault for fault in test.schedule or () if not fault.lasting and fault.begin_ns <= at_ns]
     is_simple = number < _SIMPLE_CANDIDATES or random.random() < 0.75
     if number == 0 or not transient:
-        windows, end_ns = [], min((1 + number) * 1000 * MS, limit_ns(test))
+        windows = []
+        end_ns = min((1 + number) * 1000 * MS, limit_ns(test))
     elif is_simple:
         window = _move_to_start(_choose_suspect(transient, at_ns, number - 1, random), limit_ns(test), random)
         has_leader = test.system_class.has_leader
@@ -138,7 +140,8 @@ def _sample_faults(recorded: Sequence[FaultWindow], count: int, random: Random) 
         sampled = sampled[:1] * count
     if fault_type(sampled[0].fault).is_triggered:  # no rare trigger event can occur before the first fault
         sampled[0] = replace(sampled[0], asked={**sampled[0].asked, "record": COMMON_EVENT})
-    begin_ns, free_ns = _FIRST_FAULT_NS, dict[str, int]()
+    begin_ns = _FIRST_FAULT_NS
+    free_ns = dict[str, int]()
     for window in sampled:
         begin_ns = max(begin_ns, free_ns.get(window.fault, 0))
         end_ns = begin_ns + random.randint(600, 2500) * MS

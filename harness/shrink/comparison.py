@@ -33,7 +33,8 @@ def count_counterexample(run: Path, signature: Signature) -> int | None:
 
 def add_comparison(summary: Summary, failure: RecordedFailure, tuning: str | None, shrunk: Test) -> Summary:
     """Return the summary with what it says about the original. `tuning` is the original's, as it was drawn."""
-    old, new = _list_options(replace(failure.artefact.definition, tuning=tuning)), _list_options(shrunk)
+    old = _list_options(replace(failure.artefact.definition, tuning=tuning))
+    new = _list_options(shrunk)
     return replace(
         summary,
         changes={name: (old[name], new[name]) for name in old if old[name] != new[name]},

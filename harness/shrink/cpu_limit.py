@@ -36,7 +36,8 @@ def _list_children(pid: int) -> list[int]:
 @contextmanager
 def interrupt_after(budget_s: float, is_cancelled: Callable[[], bool]) -> Iterator[None]:
     """Raise KeyboardInterrupt in the block once it has used that much CPU time, or `is_cancelled`."""
-    limit_s, has_ended = measure_total_cpu_s() + budget_s, threading.Event()
+    limit_s = measure_total_cpu_s() + budget_s
+    has_ended = threading.Event()
 
     def interrupt(*_: object) -> None:
         if not has_ended.is_set():
@@ -48,7 +49,8 @@ def interrupt_after(budget_s: float, is_cancelled: Callable[[], bool]) -> Iterat
                 signal.pthread_kill(caller, signal.SIGPROF)
                 return
 
-    caller, watcher = threading.get_ident(), threading.Thread(target=watch, daemon=True)
+    caller = threading.get_ident()
+    watcher = threading.Thread(target=watch, daemon=True)
     signal.signal(signal.SIGPROF, interrupt)
     watcher.start()
     try:

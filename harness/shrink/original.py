@@ -96,12 +96,14 @@ def to_original(failure: RecordedFailure, system: str | None = None, workload: s
 
     Faults of real nodes and of scenarios get new targets, and those that cannot be simulated are dropped.
     """
-    artefact, target = failure.artefact, failure.target
+    artefact = failure.artefact
+    target = failure.target
     recorded = validate_test(with_code(artefact.definition, system, workload), runs_own_code=True)
     validate_test(with_schedule(recorded, artefact.schedule), runs_own_code=True)
     test = _to_simulated_test(replace(artefact, definition=recorded))
     require_possible(test)
-    at_ns, size = violation_ns(failure.run, target) if failure.run else None, failure.size
+    at_ns = violation_ns(failure.run, target) if failure.run else None
+    size = failure.size
     if recorded.environment != SimEnvironment.name or recorded.has_rounds:
         windows = variants.clear_targets(_adapt_faults(test, artefact.schedule))
         return Original(target, size, variants.with_faults(test, windows), at_ns, (), failure.is_unrepeatable)

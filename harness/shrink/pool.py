@@ -147,7 +147,8 @@ def _serve(connection: Connection, other_end: Connection, scratch: str, has_prog
     with suppress(EOFError, OSError):
         while (request := connection.recv()) is not None:
             outcome = _run_programs(connection, *request) if has_programs else _run_or_die(*request)
-            before_s, reported_s = reported_s, measure_cpu_s(has_programs)
+            before_s = reported_s
+            reported_s = measure_cpu_s(has_programs)
             connection.send((*outcome, reported_s - before_s))
     if has_programs:  # `multiprocessing` runs no exit handlers
         from splitbrain.harness.environments.sim.programs.fork_server import close_idle_servers

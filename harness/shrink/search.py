@@ -90,13 +90,15 @@ class SimulatorSearch:
 
     def _explore(self) -> None:
         """Find failures and reduce them in rounds, until one is small enough or the time for the search is over."""
-        recorded, at_ns = self._original.test, self._original.at_ns
+        recorded = self._original.test
+        at_ns = self._original.at_ns
         self._start_stage(self._budget_s / 4)
         for test in self._original.repeats:
             self._reproduced = self._reproduced or self._find_failure([test])
         at_ns = self._reproduced.at_ns if self._reproduced else at_ns
         for round_number in count():
-            stage_s, seeds = _FIRST_STAGE_S * _STAGE_GROWTH**round_number, 2 + 2 * round_number
+            stage_s = _FIRST_STAGE_S * _STAGE_GROWTH**round_number
+            seeds = 2 + 2 * round_number
             earlier = self.best
             if not self._is_small():
                 self._start_stage(stage_s)
@@ -176,7 +178,8 @@ class SimulatorSearch:
         seeds that some steps try.
         """
         self._start_stage(seconds)
-        steps, before = self._list_steps(seeds), None
+        steps = self._list_steps(seeds)
+        before = None
         while failure is not None and failure is not before:
             before = failure
             for step in steps:
@@ -256,7 +259,9 @@ class SimulatorSearch:
         """
         end_s = self._search_s + self._budget_s * _RESERVED_SHARE * 0.8
         while self.best is not None and self.best.test.schedule is not None:
-            best, has_redundant_fault, undecided = self.best, False, self._pool.undecided
+            best = self.best
+            has_redundant_fault = False
+            undecided = self._pool.undecided
             for test in variants.without_each_fault(best.test):
                 call = partial(try_candidate, self._target, test, hurry=False)
                 (failure,) = self._pool.map([call], end_s - self._pool.cpu_s)
@@ -289,7 +294,8 @@ class SimulatorSearch:
 
         Return None at the stage's deadline, or when the tests are exhausted.
         """
-        pool, untried = self._pool, filter(self._is_new, tests)
+        pool = self._pool
+        untried = filter(self._is_new, tests)
         while pool.cpu_s < self._deadline_s and (batch := list(islice(untried, pool.jobs))):
             calls = [partial(try_candidate, self._target, test) for test in batch]
             latest_s = min(self._deadline_s + self._budget_s * _OVERRUN_SHARE, self._search_s)
@@ -330,7 +336,8 @@ class ProgramSearch(SimulatorSearch):
     _startup_s = 0.0
 
     def _explore(self) -> None:
-        recorded, at_ns = self._original.test, self._original.at_ns
+        recorded = self._original.test
+        at_ns = self._original.at_ns
         self._try_without_faults(recorded)
         if self.best is None and recorded.operations is not None:  # probably the result of an earlier search
             self._reduce(self._repeat_original(), self._budget_s * _FIRST_STAGE_SHARE, seeds=0)

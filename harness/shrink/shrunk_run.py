@@ -28,7 +28,9 @@ class ShrunkRun(NamedTuple):
 
     def save_summary(self, summary: Summary) -> Summary:
         """Complete the summary of the search with the details of this run, save it with the run, and return it."""
-        path, signature, rounds = self.directory.path, self.signature, self.results.rounds or ()
+        path = self.directory.path
+        signature = self.signature
+        rounds = self.results.rounds or ()
         saved = SavedRun(
             faults=len(self.results.faults),
             rounds=len(rounds),

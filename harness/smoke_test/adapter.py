@@ -79,7 +79,8 @@ async def find_blocking(system: System) -> Blocking:
 
 async def query_status(system: System, connections: Connections, node: Node) -> NodeStatus | str | None:
     """Return what `status` returns, a message if that method is faulty, or None if the node is not ready."""
-    location, nodes = connections.location(node), [connections.location(name) for name in connections.nodes]
+    location = connections.location(node)
+    nodes = [connections.location(name) for name in connections.nodes]
     try:
         answer = await run_in_thread("status", lambda: system.status(location, nodes), system.status_timeout_s)
     except PROGRAMMING_ERRORS as error:
@@ -96,7 +97,8 @@ async def use_and_close_client(system: System, connections: Connections, key: in
 
     Raises `Definite` if it cannot be opened, `NotApplicable` if it has no `close`, and `StepFailed` if that fails.
     """
-    nodes, loop = [connections.location(name) for name in connections.nodes], asyncio.get_running_loop()
+    nodes = [connections.location(name) for name in connections.nodes]
+    loop = asyncio.get_running_loop()
     ended: asyncio.Future[BaseException | None] = loop.create_future()
 
     def end(error: BaseException | None) -> None:
@@ -132,7 +134,8 @@ class _CloseObserver:
     """A proxy for a client that calls `end` with the exception that `close` raised, or with None."""
 
     def __init__(self, client: object, end: Callable[[BaseException | None], None]) -> None:
-        self._client, self._end = client, end
+        self._client = client
+        self._end = end
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._client, name)

@@ -39,9 +39,11 @@ async def check_write(fixture: Fixture) -> str:
 
     A result of False fails the step, since a run would count it as a success.
     """
-    key, began_ns = fixture.new_key(), fixture.environment.now_ns()
+    key = fixture.new_key()
+    began_ns = fixture.environment.now_ns()
     answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
-    took_s, limit_s = (fixture.environment.now_ns() - began_ns) / 1e9, fixture.test.operation_timeout_s
+    took_s = (fixture.environment.now_ns() - began_ns) / 1e9
+    limit_s = fixture.test.operation_timeout_s
     if answer is False:
         raise StepFailed("`write` returned False, which counts as success; raise an exception if a write fails")
     if took_s > limit_s:
@@ -55,9 +57,12 @@ async def check_read_back(fixture: Fixture) -> str:
 
     Stores `fixture.versions` and `fixture.last_written` for later steps.
     """
-    key, nodes, value = fixture.new_key(), fixture.test.nodes, 0
+    key = fixture.new_key()
+    nodes = fixture.test.nodes
+    value = 0
     for number in range(_ROUNDS * len(nodes)):
-        writer, value = nodes[number % len(nodes)], value + 1
+        writer = nodes[number % len(nodes)]
+        value = value + 1
         written = await fixture.call(writer, "write", key, value)
         answers = {reader: await fixture.call(reader, "read", key) for reader in nodes}
         for reader, answer in answers.items():
@@ -88,7 +93,8 @@ async def _diagnose_wrong_read(
 
 async def check_cas(fixture: Fixture) -> str:
     """Call `cas` on a key that was never written, then with the current value, then with an outdated value."""
-    key, node = fixture.new_key(), fixture.test.nodes[0]
+    key = fixture.new_key()
+    node = fixture.test.nodes[0]
     for old, new, expected, should_succeed in ((None, 1, 1, True), (1, 2, 2, True), (1, 3, 2, False)):
         answer = await fixture.call(node, "cas", key, old, new)
         if not isinstance(answer, bool | Versioned | Mismatch):
@@ -163,7 +169,8 @@ async def check_close(fixture: Fixture) -> str:
 
     Raises `NotApplicable` for a built-in client, or one without `close`.
     """
-    system, environment = fixture.system, fixture.environment
+    system = fixture.system
+    environment = fixture.environment
     if system.client_process_pool is not None:
         raise NotApplicable("the client is a process, which is killed unless it exits at the end of its input")
     if type(system).open_client is not System.open_client:
@@ -206,7 +213,8 @@ async def _check_workload_errors(fixture: Fixture) -> str:
     """Like `check_errors`, for workloads other than registers: repeats the operations that `compete` recorded."""
     if not fixture.examples:
         raise StepSkipped("`compete` must make some calls first")
-    environment, workload = fixture.environment, fixture.test.new_workload()
+    environment = fixture.environment
+    workload = fixture.test.new_workload()
     try:
         client = await fixture.client(fixture.test.nodes[0])
     except Definite as error:

@@ -37,7 +37,8 @@ class Fixture:
         began_s: float,
     ) -> None:
         self.test = test
-        self.cluster, self.system = cluster, cluster.system
+        self.cluster = cluster
+        self.system = cluster.system
         self.environment = environment = cluster.environment
         self.run_concurrent_clients = compete
         self.call_timeout_s = test.operation_timeout_s + _CALL_MARGIN_S

@@ -44,7 +44,8 @@ async def _require_possible(fixture: Fixture, capability: Capability) -> None:
 async def check_transfer(fixture: Fixture) -> str:
     """Ask the leader to hand over to another node, and check that this node then leads."""
     await _require_possible(fixture, Capability.TRANSFER)
-    environment, statuses = fixture.environment, await fixture.cluster.statuses()
+    environment = fixture.environment
+    statuses = await fixture.cluster.statuses()
     node = next((node for node, status in statuses.items() if not status.leads), environment.nodes[-1])
     deadline_ns = environment.now_ns() + int(_TRANSFER_S * 1e9)
     while environment.now_ns() < deadline_ns:
@@ -63,7 +64,8 @@ async def check_membership(fixture: Fixture) -> str:
         is_half_done = len(list_member_methods(type(fixture.system))) == 1  # else the names may mean something else
         raise (StepFailed if is_half_done else NotApplicable)(describe_missing_methods(fixture.system))
     await _require_possible(fixture, Capability.MEMBERSHIP)
-    environment, members = fixture.environment, fixture.cluster.members
+    environment = fixture.environment
+    members = fixture.cluster.members
     *others, node = environment.nodes
     if isinstance(members, SingleMembers):
         members.repeats_calls = True
@@ -80,7 +82,9 @@ async def check_membership(fixture: Fixture) -> str:
 
 
 async def _wait_for_change(fixture: Fixture) -> None:
-    environment, members, limit_s = fixture.environment, fixture.cluster.members, fixture.system.recovery_timeout_s
+    environment = fixture.environment
+    members = fixture.cluster.members
+    limit_s = fixture.system.recovery_timeout_s
     began_ns = plausible_ns = environment.now_ns()
     while not members.is_complete:
         problem = str(members.failure or members.find_unfinished_change() or "`change_members` does not succeed")

@@ -121,7 +121,8 @@ async def _diagnose_startup(fixture: Fixture) -> _Diagnosis | None:
 
 async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None:
     """Return the node's status, a message if the `status` method is faulty, or None if the node is not ready."""
-    environment, system = fixture.environment, fixture.system
+    environment = fixture.environment
+    system = fixture.system
     is_up_to_client = system.client_process_pool is not None and type(system).status is System.status
     if is_up_to_client or type(system).ask_status is not System.ask_status:  # the `status` method is not used
         return (await fixture.cluster.statuses([node])).get(node)
@@ -136,7 +137,8 @@ async def check_command(fixture: Fixture) -> str:
             return "the process stays in the foreground"
         await environment.sleep(_POLL_S)
     node = next(node for node in environment.nodes if not running[node])
-    listeners, last_line = await _find_listeners(fixture, node), await quote_exit(environment, node)
+    listeners = await _find_listeners(fixture, node)
+    last_line = await quote_exit(environment, node)
     output = f"; it last printed: {last_line}" if last_line else ""
     if code := next((ending.code for ending in await environment.unexpected_exits(node)), 0):
         port = environment.location(node).port
@@ -160,7 +162,8 @@ async def check_kill(fixture: Fixture) -> str:
 
     The data is checked only if `read back` has passed. The fixture's clients are closed.
     """
-    environment, node = fixture.environment, fixture.test.nodes[-1]
+    environment = fixture.environment
+    node = fixture.test.nodes[-1]
     _require_capability(fixture, Capability.KILL)
     port_use = await environment.find_port_use(node)
     if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
@@ -273,7 +276,8 @@ async def check_data(fixture: Fixture) -> str:
 
     A node that has changed files elsewhere while it served is restarted, to see whether it reads them back.
     """
-    environment, search = fixture.environment, fixture.environment.stray_data
+    environment = fixture.environment
+    search = fixture.environment.stray_data
     if search is None or environment.is_formed:
         raise NotApplicable("the nodes' files cannot be seen")
     if environment.is_simulated:

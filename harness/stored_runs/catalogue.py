@@ -204,7 +204,8 @@ class Catalogue:
         if self._path is None:
             raise error
         self._connection.close()
-        path, self._path = self._path, None
+        path = self._path
+        self._path = None
         try:
             if not _is_corruption(error):
                 raise error
@@ -271,7 +272,8 @@ class Catalogue:
                 FROM runs WHERE verdict NOT IN (?, ?) AND (cell, seed) IN (
                     SELECT cell, seed FROM runs WHERE verdict IN (?, ?)))
             JOIN rows USING (run) WHERE n = 1 AND verdict IN (?, ?) ORDER BY began DESC LIMIT ?"""
-        uncounted, failing = (Outcome.INTERRUPTED, Outcome.INCOMPLETE), (Outcome.INVALID, Outcome.CRASH)
+        uncounted = (Outcome.INTERRUPTED, Outcome.INCOMPLETE)
+        failing = (Outcome.INVALID, Outcome.CRASH)
         cursor = self._connection.execute(query, [*map(str, (*uncounted, *failing, *failing)), limit])
         return [_decode_row(row) for (row,) in cursor]
 
@@ -282,7 +284,8 @@ class Catalogue:
 
         Exploration finds the same bug with many seeds, so of its runs only the newest with each signature is listed.
         """
-        tests, known = [], set[object]()
+        tests = []
+        known = set[object]()
         for row in filter(is_wanted, self._list_latest_failures(limit)):
             if is_exploring(row.cell.nemesis):
                 kinds = {(row.cell.tested, row.ended, signature) for signature in row.failures or [None]}
@@ -298,7 +301,8 @@ class Catalogue:
 
         New runs are added and deleted ones removed. Of the runs already indexed, only incomplete ones are read again.
         """
-        runs_read, folders = 0, sorted(_list_folders(self.store))
+        runs_read = 0
+        folders = sorted(_list_folders(self.store))
         recorded_mtimes = dict(self._connection.execute("SELECT folder, modified_ns FROM folders"))
         for folder in folders:
             modified_ns = os.stat(f"{self.store}/{folder}").st_mtime_ns

@@ -14,7 +14,8 @@ import msgspec
 
 from splitbrain.harness.stored_runs.jobs import Cell
 
-LEGACY_WORKLOAD, CURRENT_WORKLOAD = "register", "cas-register"
+LEGACY_WORKLOAD = "register"
+CURRENT_WORKLOAD = "cas-register"
 
 
 def is_legacy_record(content: bytes) -> bool:

@@ -67,9 +67,12 @@ def list_logs(run: Path) -> list[Path]:
 
 def read_logs(run: Path, origin: Origin | None) -> dict[Path, Iterator[Line]]:
     """Return the lines of each log in the order of time, by the most exact record of that."""
-    times, samples, logs = read_log_times(run), read_samples(run), {}
+    times = read_log_times(run)
+    samples = read_samples(run)
+    logs = {}
     for path in list_logs(run):
-        node, is_output = path.parent.name, path.name == "node.log"
+        node = path.parent.name
+        is_output = path.name == "node.log"
         marks = times[node].logs.get(path.name) if node in times else None
         sampled = [(sample.time, sample.log_bytes) for sample in samples if sample.node == node and is_output]
         if is_output and path.with_name(PRINTED_LINES).exists():
@@ -90,7 +93,8 @@ def read_lines(path: Path, offset: int = 0) -> Iterator[tuple[int, str]]:
     with suppress(OSError), path.open("rb") as file:
         file.seek(offset)
         while line := file.readline(MAX_LINE_BYTES):
-            rest, length = line, len(line)
+            rest = line
+            length = len(line)
             while not rest.endswith(b"\n") and (rest := file.readline(MAX_LINE_BYTES)):
                 length += len(rest)
             yield offset, line.decode(errors="replace").rstrip("\r\n") + ("..." if length > len(line) + 1 else "")
@@ -99,7 +103,8 @@ def read_lines(path: Path, offset: int = 0) -> Iterator[tuple[int, str]]:
 
 def _read_simulated_lines(path: Path) -> Iterator[Line]:
     """Only the latest lines of a long log have times. The others were printed by the first of these."""
-    node, printed = path.parent.name, read_printed_lines(path.with_name(PRINTED_LINES))
+    node = path.parent.name
+    printed = read_printed_lines(path.with_name(PRINTED_LINES))
     untimed = sum(bool(text.strip()) for _, text in read_lines(path)) - len(printed)
     for _, text in zip(range(untimed), (text for _, text in read_lines(path) if text.strip()), strict=False):
         yield Line(printed[0].time / 1e9 if printed else inf, node, path.name, text)
@@ -115,7 +120,10 @@ def _time_by_marks(path: Path, marks: Sequence[tuple[int, int]]) -> Iterator[Lin
     # The program may have replaced or emptied one of its other logs. Only the marks since then apply.
     first = max((index for index in range(1, len(marks)) if marks[index][1] < marks[index - 1][1]), default=0)
     remaining = iter(sorted(marks if path.name == "node.log" else marks[first:]))
-    node, name, time_s, end = path.parent.name, path.name, -inf, 0.0
+    node = path.parent.name
+    name = path.name
+    time_s = -inf
+    end = 0.0
     for offset, text in read_lines(path):
         while end <= (offset + removed if offset >= tail_offset else offset):
             time_ns, end = next(remaining, (inf, inf))
@@ -125,7 +133,8 @@ def _time_by_marks(path: Path, marks: Sequence[tuple[int, int]]) -> Iterator[Lin
 
 def _time_by_timestamps(path: Path, origin: Origin) -> Iterator[Line]:
     """Lines without a `time_ns`, such as a traceback, get the previous time."""
-    time_s, decode = None, msgspec.json.Decoder(_Timestamp).decode
+    time_s = None
+    decode = msgspec.json.Decoder(_Timestamp).decode
     for _, text in read_lines(path):
         with suppress(msgspec.DecodeError, RecursionError):
             time_s = (decode(text).time_ns - origin.wall_ns) / 1e9

@@ -296,7 +296,8 @@ def read_isolation_level(directory: Path) -> str | None:
 
     Never imports user code that the run refers to. Raises `UsageError` for settings that the system does not have.
     """
-    results, test = read_results(directory), read_test(directory)
+    results = read_results(directory)
+    test = read_test(directory)
     for check in results.checks.values() if results else ():
         if check.isolation is not None:
             return check.isolation.level

@@ -33,7 +33,8 @@ def read_samples(run: Path) -> list[StatusSample]:
         lines = untrusted.read(run / STATUS_LOG).splitlines()
     except BadRecord:
         return []
-    samples, decoder = [], msgspec.json.Decoder(StatusSample)
+    samples = []
+    decoder = msgspec.json.Decoder(StatusSample)
     for line in lines:
         with suppress(BadRecord):
             samples.append(untrusted.decode_with(run / STATUS_LOG, line, decoder))

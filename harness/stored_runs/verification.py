@@ -284,7 +284,8 @@ def _compare_with_assignment(row: Row, assignment: Assignment) -> str | None:
 
 def _find_inconsistency(row: Row) -> str | None:
     """Return an error message if the fields of the row contradict each other."""
-    crashed, ended = row.ended in CRASH_ENDINGS, row.ended == "ended"
+    crashed = row.ended in CRASH_ENDINGS
+    ended = row.ended == "ended"
     if row.verdict is Outcome.INCOMPLETE or (row.verdict is Outcome.CRASH) != crashed:
         return f"row.json contradicts itself: verdict {row.verdict}, ended {row.ended or 'never'}"
     if row.verdict.conclusive and not ended:

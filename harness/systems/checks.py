@@ -90,7 +90,8 @@ def list_checks(system: object) -> list[Check | type[Check]]:
 
     An attribute `checks` without any `Check` is ignored: adapters could use that name before custom checks existed.
     """
-    declared, where = getattr(system, "checks", ()), f"--system {getattr(system, 'name', '')}: checks"
+    declared = getattr(system, "checks", ())
+    where = f"--system {getattr(system, 'name', '')}: checks"
     if _is_check(declared):
         raise UsageError(f"{where} must be a list of checks; put it in brackets")
     entries = list(declared.values()) if isinstance(declared, dict) else declared

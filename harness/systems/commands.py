@@ -73,7 +73,8 @@ def read_start_commands(system: System, node: NodeLocation, nodes: Sequence[Node
 
 def read_upgraded_commands(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Commands:
     """Return the commands of the node after its upgrade. Roles that `upgrade_command` leaves out keep theirs."""
-    old, new = read_start_commands(system, node, nodes), ask_adapter(system, "upgrade_command", node, nodes)
+    old = read_start_commands(system, node, nodes)
+    new = ask_adapter(system, "upgrade_command", node, nodes)
     if new is None and system.upgrade_image is not None:
         return old
     if NO_ROLE in old:

@@ -39,7 +39,8 @@ class FaultMethods:
 
         `control` leads to `CustomFaults.control`, and blocks its thread.
         """
-        fault, key = self._faults[name], (name, node)
+        fault = self._faults[name]
+        key = (name, node)
         if method == "stop":
             if key in self._starting:
                 raise EnvironmentFailure(f"{node}: `start` is still running, so `stop` was not called")

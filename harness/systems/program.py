@@ -43,7 +43,8 @@ _PREFIX = (r"-.*|\w+=.*|\d+|(.*/)?(python[\d.]*|java)|(/usr)?(/bin/)?((ba|da|z)?
 _CLUSTER_SIZES = (3, 5, 1)
 """The first size that the adapter accepts is used."""
 
-_QUERY_TIMEOUT_S, _INSPECTION_TIMEOUT_S = 10.0, 60.0
+_QUERY_TIMEOUT_S = 10.0
+_INSPECTION_TIMEOUT_S = 60.0
 
 
 class Program(msgspec.Struct, frozen=True):
@@ -114,10 +115,13 @@ class SystemVersion:
     """
 
     def __init__(self, name: str, system: System) -> None:
-        cls, version = type(system), getattr(type(system), "version", None)
+        cls = type(system)
+        version = getattr(type(system), "version", None)
         self.declared = version if isinstance(version, str) else ""
         self._code = "" if self.declared or name in SYSTEMS else SYSTEMS.version_of(name)
-        self._files, self._commands, self._has_one_image = "", "", True
+        self._files = ""
+        self._commands = ""
+        self._has_one_image = True
         self._deployment = system.describe_deployment()
         if self._code and not needs_linux():
             with suppress(msgspec.DecodeError):  # the child died
@@ -166,7 +170,8 @@ def _inspect_adapter(cls: type[System]) -> tuple[str, str, bool]:
     """Return checksums of the programs in `files` and in the commands, and whether any tuning gives the same image."""
     # Whatever differs between two identical calls is random.
     (texts, paths), (texts_again, paths_again) = list_programs(cls), list_programs(cls)
-    files, digests = texts & texts_again, {*digest_files(paths).values()}
+    files = texts & texts_again
+    digests = {*digest_files(paths).values()}
     if paths_again != paths:
         digests &= {*digest_files(paths_again).values()}
     images = {(system.image, system.upgrade_image) for system in _create_variants(cls)}
@@ -182,7 +187,8 @@ def _create_variants(cls: type[System]) -> Iterator[System]:
 
 def list_programs(cls: type[System]) -> tuple[set[tuple[str, str]], set[str]]:
     """Return an imaginary cluster's programs: names and texts in `files`, without local paths, and commands' paths."""
-    texts, paths = set[tuple[str, str]](), set[str]()
+    texts = set[tuple[str, str]]()
+    paths = set[str]()
     with tempfile.TemporaryDirectory(prefix="splitbrain-") as root:  # `files` might write to a node's directory
         places = {root, str(Path.cwd()), str(Path(getfile(cls)).resolve().parent), sys.executable} - {"/"}
         local = "|".join(map(re.escape, sorted(places, key=len, reverse=True)))
@@ -211,7 +217,8 @@ def find_program_files(command: Sequence[object], directory: str, search_path: s
     for line in re.split(r"[;&|\n]", "\0".join(map(str, command))):  # an argument may be a script for a shell
         split = ([w] if os.path.isfile(w) else re.findall(r"""\w+=\S*|[^\s:'"]+""", w) for w in line.split("\0"))
         for position, word in enumerate(word for words in split for word in words if not re.fullmatch(_PREFIX, word)):
-            path, is_code = os.path.join(directory, word), word.endswith((".py", ".sh", ".jar", ".js", ".so"))
+            path = os.path.join(directory, word)
+            is_code = word.endswith((".py", ".sh", ".jar", ".js", ".so"))
             if position == 0 or is_code or (shutil.which(path) and not word.endswith(_DATA_SUFFIXES)):
                 yield path if "/" in word or os.path.isfile(path) else shutil.which(word, path=search_path) or ""
 

@@ -58,7 +58,8 @@ def save_failure_files(recorder: Recorder, directory: Path, error: BaseException
 
     A history that cannot be saved is reported in a line too.
     """
-    history, drawing = directory / "history.jsonl", directory / "violation.svg"
+    history = directory / "history.jsonl"
+    drawing = directory / "violation.svg"
     try:
         directory.mkdir(parents=True, exist_ok=True)
         recorder.save(history)

@@ -161,7 +161,10 @@ class RecordedCall:
     """One operation, from the beginning of its block to the end. Set its `result` before the end."""
 
     def __init__(self, recorder: Recorder, f: str, value: object, key: Key) -> None:
-        self._recorder, self._f, self._value, self._key = recorder, f, value, key
+        self._recorder = recorder
+        self._f = f
+        self._value = value
+        self._key = key
         self.result: object = UNSET
         """The operation's result. It may be a `Versioned` value, or a `Mismatch` if the operation had no effect. For an
         update, False also means that it had no effect.

@@ -235,7 +235,8 @@ class _HistoryBuilder:
 
     def _take_effect(self, call: _Call, step: _Step) -> None:
         """Apply a pending call to the register and store its outcome, which is drawn if `arbitrary_results` is set."""
-        call.done, call.observed = True, step.other if self.arbitrary_results else self.register
+        call.done = True
+        call.observed = step.other if self.arbitrary_results else self.register
         if call.f == "write":
             self.register = call.value
         elif isinstance(call.value, tuple):

@@ -80,7 +80,8 @@ def timeline(run: Path, signature: Signature | None = None) -> list[TimelineEntr
 
     Earlier violations of other checks are among the events.
     """
-    results, check = read_results(run), signature.checker if signature else None
+    results = read_results(run)
+    check = signature.checker if signature else None
     results = results and results.with_failure_first(signature)
     if results is None or (violation := _find_violation(results, check)) is None:
         return []
@@ -143,7 +144,8 @@ def _build_check_entry(run: Path, results: SavedResults, check: str, violation: 
 
 def find_earlier_violations(results: SavedResults, check: str) -> dict[str, TimelineEntry]:
     """Return an entry for each check that was violated before this one. A violation without a time comes last."""
-    entries, end_s = {}, violation_s(results, check)
+    entries = {}
+    end_s = violation_s(results, check)
     for name in results.checks:
         violation = _find_violation(results, name)
         entry = violation and _build_violation_entry(violation, results.origin)
@@ -154,7 +156,8 @@ def find_earlier_violations(results: SavedResults, check: str) -> dict[str, Time
 
 def _label(results: SavedResults, check: str) -> str:
     """Return the name of a failed check for people. That of the history is named after its promise."""
-    isolation, violation = results.checks[check].isolation, _find_violation(results, check) or _Violation()
+    isolation = results.checks[check].isolation
+    violation = _find_violation(results, check) or _Violation()
     level = isolation.level if isolation else None
     return short(name_promise(violation.model, isolation=level) if check == "linearizable" else check)
 
@@ -238,10 +241,12 @@ def _build_violation_entry(violation: _Violation, origin: Origin | None) -> Time
             return None
         first = violation.invariants[0]
         records = (_parse_trace_event(cited.partition(" ")[2]) for cited in first.records)
-        text, times_s = first.sentence, [record.time_s(origin) for record in records if record]
+        text = first.sentence
+        times_s = [record.time_s(origin) for record in records if record]
     else:
         times_ns = [violation.time_ns, *(op.return_time or op.call_time for op in violation.window)]
-        text, times_s = violation.rule, [time_ns / 1e9 for time_ns in times_ns if time_ns is not None]
+        text = violation.rule
+        times_s = [time_ns / 1e9 for time_ns in times_ns if time_ns is not None]
     return TimelineEntry(max(times_s), "violation", short(text, 300), True) if times_s else None
 
 
@@ -338,7 +343,8 @@ def _build_context_entries(run: Path, results: SavedResults, end_s: float) -> li
     spans = sorted(
         (span for span in _build_spans(run, results) if span[0].time_s <= end_s), key=lambda span: span[0].time_s
     )
-    earlier, last = spans[:-_MAX_CONTEXT_ENTRIES], [entry for entry, _ in spans[-_MAX_CONTEXT_ENTRIES:]]
+    earlier = spans[:-_MAX_CONTEXT_ENTRIES]
+    last = [entry for entry, _ in spans[-_MAX_CONTEXT_ENTRIES:]]
     still_active = [entry for entry, until_s in earlier if until_s >= last[0].time_s][-_MAX_CONTEXT_ENTRIES:]
     if omitted := len(earlier) - len(still_active):
         last.insert(0, TimelineEntry(last[0].time_s, "omitted", f"{omitted} earlier fault and node events"))

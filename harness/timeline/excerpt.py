@@ -19,7 +19,9 @@ from splitbrain.harness.timeline.build import Call, TimelineEntry, list_all_even
 
 _SEARCHED_LINES, _LATEST_LINES, _TELLING_LINES, _MAX_EVENTS = 30_000, 3000, 300, 500
 """How many of the latest lines are searched for telling ones, and how many lines and events an excerpt has."""
-_HIGHLIGHTED_LINES, _EARLY_FAULTS, _LINES_PER_CALL = 14, 4, 3
+_HIGHLIGHTED_LINES = 14
+_EARLY_FAULTS = 4
+_LINES_PER_CALL = 3
 _LINE_LENGTH = 400
 _DATING_ERROR_NS = 5_000_000
 """A line may be dated a little after what it has caused."""
@@ -54,7 +56,8 @@ def select_excerpt(run: Path, signature: Signature | None = None, end_s: float =
     end_s = summary[-1].time_s if summary and summary[-1].kind == "violation" and summary[-1].is_evidence else end_s
     logs = read_logs(run, results.origin if results else None).values()
     # Each log has its own share, so that a chatty node does not displace the others.
-    tails, count = [deque[Line](maxlen=max(1, _SEARCHED_LINES // len(logs))) for _ in logs], 0
+    tails = [deque[Line](maxlen=max(1, _SEARCHED_LINES // len(logs))) for _ in logs]
+    count = 0
     for tail, log in zip(tails, logs, strict=True):
         for line in log:
             count += 1

@@ -204,7 +204,8 @@ def _list_started(source: Path) -> Iterator[str]:
     """Yield the programs in calls such as `node.run(["etcdctl", ...])`, which only a running test would show."""
     for node in imports.parse(source):
         if isinstance(node, ast.Call) and node.args:
-            name, first = getattr(node.func, "attr", getattr(node.func, "id", "")), node.args[0]
+            name = getattr(node.func, "attr", getattr(node.func, "id", ""))
+            first = node.args[0]
             if re.fullmatch(_STARTS_PROGRAM, name):
                 yield from (str(part.value) for part in ast.walk(first) if isinstance(part, ast.Constant))
 

@@ -39,11 +39,15 @@ _PRELOADED = (
     *("harness.clients", "harness.workloads", "harness.systems.builtin", "harness.checks", "harness.nemesis"),
     *("checkers.linearizability", "checkers.formats"),
 )
-_RNDADDENTROPY, _RNDRESEEDCRNG = 0x40085203, 0x5207
-_TICK_S, _TICKS_PER_SHUFFLE, _TICKS_PER_REPORT = 0.01, 10, 25
+_RNDADDENTROPY = 0x40085203
+_RNDRESEEDCRNG = 0x5207
+_TICK_S = 0.01
+_TICKS_PER_SHUFFLE = 10
+_TICKS_PER_REPORT = 25
 _COMMAND_TIMEOUT_S = 30
 _LAYER_OR_SUPERVISOR = rb"harness.agent[./](?!background)"
-_HISTORY, _OUT = Path(mailbox.RUN, HISTORY), Path(mailbox.HOME, "out")
+_HISTORY = Path(mailbox.RUN, HISTORY)
+_OUT = Path(mailbox.HOME, "out")
 
 
 def main() -> None:
@@ -176,7 +180,8 @@ def _inspect(box: BinaryIO) -> int | None:
         _send("refused", f"--at: {inspection.node} has not been set up by then; choose a later time")
         return None
     entrance = msgspec.json.decode((ENTRANCES / inspection.node).read_bytes(), type=Entrance)
-    node, pids = entrance.location, []
+    node = entrance.location
+    pids = []
     for tree in (NodeTree(Path(node.directory)), *RoleTrees(Path(node.directory)).roles.values()):
         pids += [state.pid for state in tree.tree()]
     if not pids:

@@ -122,7 +122,8 @@ def _build(needs: Needs, kernel: Path, image: Path, say: Say) -> None:
 def _write_root(needs: Needs, image: Path) -> None:
     (stage := image / "stage").mkdir()
     for path in needs.paths:
-        copy, mode = Path(f"{stage}{path}"), os.lstat(path).st_mode
+        copy = Path(f"{stage}{path}")
+        mode = os.lstat(path).st_mode
         if stat.S_ISDIR(mode):
             copy.mkdir(exist_ok=True)
         else:
@@ -167,7 +168,8 @@ def _write_initrd(needs: Needs, kernel: Path, image: Path) -> None:
 def _read_modules(kernel: Path) -> dict[str, bytes]:
     """Return those of `_MODULES` that are not built in, each after those that it depends on."""
     installed = Path(str(tools.find_modules(kernel))).rglob("*.ko*")
-    files, modules = {file.name.partition(".")[0].replace("-", "_"): file for file in installed}, dict[str, bytes]()
+    files = {file.name.partition(".")[0].replace("-", "_"): file for file in installed}
+    modules = dict[str, bytes]()
 
     def visit(name: str) -> None:
         if name in files and name not in modules:

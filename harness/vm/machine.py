@@ -48,7 +48,9 @@ class Machine:
     """A QEMU process with its files in `directory`. Methods raise `EnvironmentFailure`."""
 
     def __init__(self, process: subprocess.Popen[bytes], monitor: socket.socket, directory: Path) -> None:
-        self._process, self._monitor, self._directory = process, monitor, directory
+        self._process = process
+        self._monitor = monitor
+        self._directory = directory
 
     def ask(self, command: str, **arguments: object) -> Any:  # noqa: ANN401 - JSON
         """Send a command of the QEMU Machine Protocol, and return its result."""

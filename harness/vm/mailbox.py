@@ -66,7 +66,8 @@ def pack(mailbox: BinaryIO, directory: Path) -> None:
     mailbox.seek(ARCHIVE)
     for path in sorted(directory.rglob("*")):
         if not path.is_symlink() and (path.is_dir() or path.is_file()):
-            name, size = bytes(path.relative_to(directory)), path.stat().st_size if path.is_file() else None
+            name = bytes(path.relative_to(directory))
+            size = path.stat().st_size if path.is_file() else None
             mailbox.write(msgspec.json.encode(_Chunk(name, size)) + b"\n")
             for offset, data in _read_data(path) if size else ():
                 mailbox.write(msgspec.json.encode(_Chunk(name, size, offset, len(data))) + b"\n" + data)

@@ -76,7 +76,8 @@ class Needs(msgspec.Struct, frozen=True):
 
 def normalize(test: Test) -> Test:
     """Return the test as the guest gets it: the same whether it was typed, in any directory, or read from a file."""
-    system, workload = _locate(SYSTEMS, test.system), _locate(WORKLOADS, test.workload)
+    system = _locate(SYSTEMS, test.system)
+    workload = _locate(WORKLOADS, test.workload)
     encoded = msgspec.json.encode(replace(test, system=system, workload=workload, version=""))
     return msgspec.json.decode(encoded, type=Test)
 
@@ -119,12 +120,14 @@ def _survey_in(test: Test, directory: Path | None) -> Needs:
 
 
 def _collect(test: Test, scratch: str) -> Needs:
-    contents, loaded = Contents(), set(sys.modules)
+    contents = Contents()
+    loaded = set(sys.modules)
     opened: list[object] = []
     sys.addaudithook(
         lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & os.O_ACCMODE else ())
     )
-    system, _ = test.new_system(), test.new_workload()
+    system = test.new_system()
+    _ = test.new_workload()
     _add_nodes(contents, system, test, scratch)
     imported = {getattr(module, "__file__", None) for module in [*sys.modules.values()]}  # opened only without bytecode
     for file in [os.path.abspath(file) for file in opened if isinstance(file, str | Path) and file not in imported]:
@@ -175,7 +178,8 @@ def _add_nodes(contents: Contents, system: System, test: Test, scratch: str) -> 
 
 
 def _add_extra_files(contents: Contents, system: System) -> None:
-    where, entries = f"--system {system.name}: extra_files", system.extra_files
+    where = f"--system {system.name}: extra_files"
+    entries = system.extra_files
     if not isinstance(entries, list | tuple) or not all(isinstance(entry, str | Path) and entry for entry in entries):
         raise UsageError(f"{where} must be a list of paths, not {short(repr(entries))}")
     owner = next(cls for cls in type(system).__mro__ if "extra_files" in vars(cls))

@@ -35,7 +35,8 @@ def cache_directory() -> Path:
 
 def ensure_cached(name: str, build: Callable[[Path], None]) -> Path:
     """Return a directory of the cache, which `build` fills if it is new. Parallel runs wait for one of them."""
-    path, draft = cache_directory() / name, cache_directory() / "draft"
+    path = cache_directory() / name
+    draft = cache_directory() / "draft"
     try:
         if not path.exists():
             path.parent.mkdir(0o700, parents=True, exist_ok=True)
@@ -72,7 +73,8 @@ def find_program(name: str) -> str | None:
 
 def command(name: str) -> list[str]:
     """Return the words that start one of `PACKAGES`."""
-    root, path = cache_directory() / "tools", find_program(name) or name
+    root = cache_directory() / "tools"
+    path = find_program(name) or name
     if not Path(path).is_relative_to(root):
         return [path]
     libraries = f"{root}/usr/lib/x86_64-linux-gnu"
@@ -101,7 +103,8 @@ def why_unavailable() -> str | None:
     """Return what is missing and cannot be downloaded, with the next step."""
     if platform.machine() != "x86_64":
         return f"the guest runs this machine's programs, which must be for x86-64 and not {platform.machine()}"
-    kernel, is_debian = find_kernel(), _is_debian()
+    kernel = find_kernel()
+    is_debian = _is_debian()
     missing = [package for name, package in _COPIED_PROGRAMS.items() if not shutil.which(name, path=SYSTEM_PATH)]
     if missing := missing + ([] if is_debian else _list_missing()):
         return f"install the packages {' '.join(missing)}"

@@ -108,7 +108,8 @@ class Log(Workload):
         ends: dict[Key, object] = {}
         for event in final:
             if event.type == "ok" and event.f == "append":
-                ends[event.key], is_complete[event.key] = event.value, False
+                ends[event.key] = event.value
+                is_complete[event.key] = False
             elif (last := _find_last_polled(event)) is not None and type(end := ends.get(event.key)) is int:
                 is_complete[event.key] |= last >= end
         return [key for key in keys if not is_complete.get(key)]

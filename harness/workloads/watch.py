@@ -45,11 +45,15 @@ from splitbrain.harness.workloads.pace import Pace
 _NAMES = "abcdef"
 _POLLS = ("watch", FINAL_WATCH)
 _STEADY, _RESTLESS, _SLOW = _SLOTS = range(3)
-_REOPEN_SHARE, _SLEEP_SHARE, _MAX_SLEEP_NS = 0.15, 0.2, 4_000_000_000
+_REOPEN_SHARE = 0.15
+_SLEEP_SHARE = 0.2
+_MAX_SLEEP_NS = 4_000_000_000
 _SKIP_SHARE = 0.3
 """How often an expired stream resumes at the newest revision, since the oldest may keep slipping away."""
 _MAX_RECENT = 500
-_MIN_POLL_GAP_NS, _RETRY_GAP_NS, _MAX_FINAL_ERRORS = 10_000_000, 100_000_000, 3
+_MIN_POLL_GAP_NS = 10_000_000
+_RETRY_GAP_NS = 100_000_000
+_MAX_FINAL_ERRORS = 3
 _MIN_REFUSALS = 30
 """If a kind of write was refused this often and never succeeded, that is not chance."""
 
@@ -104,7 +108,8 @@ class _Streams(Struct, frozen=True):
             }
             return replace(self, cursors={**self.cursors, **closed})
         number, after = self.invocations[thread].value
-        cursor, has_expired = self.get((thread, number)), reply.expired is not None
+        cursor = self.get((thread, number))
+        has_expired = reply.expired is not None
         position = max(cursor.after if after is None else after, reply.position, reply.expired or 0)
         moved_ns = cursor.moved_ns if after is None and position == cursor.after else event.time
         cursor = _Cursor(position, not has_expired, has_expired, moved_ns, cursor.wakes_ns)
@@ -137,7 +142,8 @@ class _Traffic(Struct, frozen=True):
     def next(self, context: Context) -> Step | None:
         if not context.free:
             return PENDING, self
-        random, calls = context.random, self.workload.calls
+        random = context.random
+        calls = self.workload.calls
         thread = random.choice(context.free)
         if "watch" in calls and (thread in range(self.watchers) if self.watchers else random.random() < 1 / 2):
             return self._poll(context, thread)
@@ -148,7 +154,9 @@ class _Traffic(Struct, frozen=True):
         return context.invocation(thread, f, self.streams.key, value), self
 
     def _poll(self, context: Context, thread: Thread) -> Step:
-        random, streams, slots = context.random, self.streams, [(thread, number) for number in _SLOTS]
+        random = context.random
+        streams = self.streams
+        slots = [(thread, number) for number in _SLOTS]
         slot = random.choice([slot for slot in slots if streams.get(slot).wakes_ns <= context.time_ns])
         if slot[1] == _SLOW and random.random() < _SLEEP_SHARE:
             streams = streams.change(slot, wakes_ns=context.time_ns + random.randrange(_MAX_SLEEP_NS))
@@ -190,7 +198,8 @@ class _CatchUp(Struct, frozen=True):
     errors: Mapping[Thread, int] = {}
 
     def next(self, context: Context) -> Step | None:
-        now_ns, streams = context.time_ns, self.streams
+        now_ns = context.time_ns
+        streams = self.streams
         began_ns = now_ns if self.began_ns is None else self.began_ns
         # Perhaps only the leader serves watches. So once it has, the clients of other nodes need not succeed.
         failing = {thread for thread, count in self.errors.items() if count >= _MAX_FINAL_ERRORS and self.finished}
@@ -237,7 +246,8 @@ class Watch(Workload):
         return pace.staggered(_Traffic(self, self._count_watchers(pace), _Streams(pace.first_key)))
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
-        watchers, names = self._count_watchers(pace), [f for f in self.calls if f in ("put", "scan", "watch")]
+        watchers = self._count_watchers(pace)
+        names = [f for f in self.calls if f in ("put", "scan", "watch")]
         return clients(phases(*(_FinalCall(f, key, watchers) for key in unserved for f in names)))
 
     def unserved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:
@@ -265,7 +275,9 @@ class Watch(Workload):
 
     async def call(self, client: Client, operation: Event) -> Completion:
         """Call the client's method. Streams and sessions end with their client, which the history must show."""
-        f, key, value = operation.f, operation.key, operation.value
+        f = operation.f
+        key = operation.key
+        value = operation.value
         owner, watched = self._sessions.pop(operation.process, (client, {}))
         if owner is not client or (f in _POLLS and value[1] is None and watched.get(value[0], ...) != key):
             raise Definite("the stream is not open" if owner is client else "the client was replaced")
@@ -293,7 +305,8 @@ class Watch(Workload):
 
     def _find_coverage_gap(self, history: History) -> str:
         """Return why a history without violations is inconclusive, or an empty string."""
-        successes, refusals = defaultdict[Key, set[str]](set), Counter[str]()
+        successes = defaultdict[Key, set[str]](set)
+        refusals = Counter[str]()
         for row in list_rows(history):
             refusals[row.f] += row.error in ANSWERS
             if row.status == "ok":

@@ -57,7 +57,8 @@ class Scope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
         An adapter given by its module name does not match the same adapter given by its file name.
         """
-        scope, tested = self.normalize(), Scope.from_cell(cell)
+        scope = self.normalize()
+        tested = Scope.from_cell(cell)
         return (
             scope.system in (tested.system, *map(_normalize_path, spellings.systems))
             and scope.workload in (tested.workload, *(name and _normalize_path(name) for name in spellings.workloads))

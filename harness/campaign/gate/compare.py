@@ -92,10 +92,12 @@ def _find_slowdowns(before: Sequence[Row], after: Sequence[Row]) -> Iterable[Cel
     """Yield the metrics whose median grew by more than `SLOWDOWN_FACTOR`, in cells with enough runs."""
     for cell in sorted({row.cell for row in before} & {row.cell for row in after}, key=str):
         for field, name in _METRICS.items():
-            old, new = _collect_metric(before, cell, field), _collect_metric(after, cell, field)
+            old = _collect_metric(before, cell, field)
+            new = _collect_metric(after, cell, field)
             if min(len(old), len(new)) < _MIN_RUNS_PER_CELL:
                 continue
-            old_median, new_median = median(old), median(new)
+            old_median = median(old)
+            new_median = median(new)
             if old_median > 0 and new_median / old_median > SLOWDOWN_FACTOR:
                 yield CellSlowdown(str(cell), name, old_median, new_median)
 

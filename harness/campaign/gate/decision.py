@@ -215,7 +215,8 @@ def _format_version_counts(counts: Mapping[str, int]) -> str:
 
 def _check_cells(conclusive: Iterable[Row], cells: Iterable[Cell]) -> list[Finding]:
     """Return one unknown finding if any cell has no conclusive run, else an empty list."""
-    planned, covered = dict.fromkeys(cells), {row.cell for row in conclusive}
+    planned = dict.fromkeys(cells)
+    covered = {row.cell for row in conclusive}
     if absent := [cell for cell in planned if cell not in covered]:
         reason = f"no conclusive run in {len(absent)} of {len(planned)} cells, such as {absent[0]}"
         return [Finding("cells", Verdict.UNKNOWN, reason)]

@@ -58,7 +58,8 @@ class Threshold:
 
     def format(self, row: Row) -> str:
         """Format the run's value of the metric with its unit."""
-        measurement, dimension = self._require_measurement(row), _METRICS[self.metric][1]
+        measurement = self._require_measurement(row)
+        dimension = _METRICS[self.metric][1]
         if dimension == "time":
             return f"{1e3 * measurement:.1f} ms" if measurement < 1 else f"{measurement:.2f} s"
         return f"{100 * measurement:.2f} %" if dimension == "share" else f"{measurement:.1f}/s"

@@ -24,7 +24,9 @@ from splitbrain.harness.shrink import summary as shrink
 from splitbrain.harness.stored_runs.run import SavedTest, read_json, read_results, read_test
 from splitbrain.harness.systems import can_simulate
 
-_OUTPUT, _TIMELINE, _LOCK = "output.txt", "timeline.txt", "lock"
+_OUTPUT = "output.txt"
+_TIMELINE = "timeline.txt"
+_LOCK = "lock"
 _JOB_FILES = (_OUTPUT, store.CHECK_STATE, "row.json", "job.json")
 _CAMPAIGN_FILES = (
     *("report.md", store.PAGE, "junit.xml", "gate.json", "gate.md"),

@@ -36,7 +36,8 @@ def reduce_run(store: Path, row: Row, keeps: str) -> Row:
 
     Raises `BadRecord` if the run is outside the store.
     """
-    run, reduced = require_inside(store, store / row.run), msgspec.structs.replace(row, keeps=keeps)
+    run = require_inside(store, store / row.run)
+    reduced = msgspec.structs.replace(row, keeps=keeps)
     is_saved = row.campaign is None or row.keeps == keeps  # a single run has no row.json
     if not is_saved:
         # Save the row first, so that it never claims a deleted file. On a full disk, retry after the deletion.
@@ -82,7 +83,8 @@ class Retention:
         """
         if self._max_bytes is None or self._used_bytes <= self._max_bytes:
             return []
-        pruned, before = [], self._used_bytes
+        pruned = []
+        before = self._used_bytes
         while self._used_bytes > self._max_bytes and self._full_runs:
             pruned.append(self._reduce_to_results(self._full_runs.popleft()))
         while self._used_bytes > self._max_bytes and self._reduced_runs:

@@ -123,7 +123,8 @@ def prune_store(
     The `spared` campaign is protected like the newest campaign.
     """
     store = store.resolve()
-    max_bytes, cutoff = (budget.disk_mb or math.inf) * 1e6, now - (budget.days or math.inf) * _DAY_S
+    max_bytes = (budget.disk_mb or math.inf) * 1e6
+    cutoff = now - (budget.days or math.inf) * _DAY_S
     campaigns = list(_find_campaigns(store))
     # A campaign with a start time in the future is kept, but does not displace the newest campaign.
     past = [candidate for candidate in campaigns if candidate.began <= now]
@@ -158,7 +159,9 @@ class _Pruner:
     """
 
     def __init__(self, store: Path, say: Say, dry_run: bool) -> None:
-        self._store, self._notify, self._dry_run = store, say, dry_run
+        self._store = store
+        self._notify = say
+        self._dry_run = dry_run
         self.removed: dict[Path, None] = {}
         self._failed_paths: set[Path] = set()
         self._deleted_paths: set[str] = set()
@@ -370,7 +373,8 @@ class _Pruner:
 
     def _measure_tree(self, root: str, excluded: Collection[str] = ()) -> int:
         """Return the bytes that a file or a directory takes, without `excluded` and the paths that count as deleted."""
-        total, paths = 0, [root]
+        total = 0
+        paths = [root]
         while paths:
             if (path := paths.pop()) not in self._deleted_paths and path not in excluded:
                 with suppress(OSError):  # a running test has just removed the file

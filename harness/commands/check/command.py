@@ -148,7 +148,8 @@ def _check_in_processes(requests: Sequence[FileCheck]) -> dict[Path, FileResult]
     from multiprocessing import get_context
 
     # Forking is not the default on macOS or since Python 3.14, but only a fork inherits pipes such as `<(command)`.
-    context, workers = get_context("fork"), min(len(requests), os.cpu_count() or 1)
+    context = get_context("fork")
+    workers = min(len(requests), os.cpu_count() or 1)
     futures: dict[Path, Future[FileResult]] = {}
     with ProcessPoolExecutor(workers, context) as pool, suppress(BrokenProcessPool):
         for request in requests:
@@ -189,7 +190,8 @@ def _check_with_deadline(request: FileCheck) -> FileResult:
 
     The verdict is unknown if that process times out or is killed.
     """
-    start, limit_s = time.perf_counter(), request.options.budget.seconds
+    start = time.perf_counter()
+    limit_s = request.options.budget.seconds
     if limit_s is None:
         return check_path(*request)
     from splitbrain.harness.commands.check.deadline import KilledError, call_with_deadline

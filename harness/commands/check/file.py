@@ -33,7 +33,8 @@ def check_path(path: Path, options: CheckOptions) -> FileResult:
 
     Raises HistoryError, ModelError, UsageError or OSError for bad input.
     """
-    start, meter = time.perf_counter(), Meter(options.budget)
+    start = time.perf_counter()
+    meter = Meter(options.budget)
     try:
         loaded = formats.load(path, choose_conventions(path, options), limits=options.limits, meter=meter)
     except BudgetExceededError as error:  # the history was not read to its end
@@ -90,7 +91,8 @@ def build_unchecked_result(
     path: Path, options: CheckOptions, verdict: Verdict | Literal["error"], reason: str, start: float
 ) -> FileResult:
     """Return the result of a file that was not checked to the end."""
-    seconds, model = time.perf_counter() - start, None if options.flags.model == AUTO else options.flags.model
+    seconds = time.perf_counter() - start
+    model = None if options.flags.model == AUTO else options.flags.model
     return FileResult(path, verdict, "none", seconds, 0, reason, f"{verdict}: {reason}", model=model, guessed=False)
 
 
@@ -130,7 +132,9 @@ def describe_outcome(
     path: Path, loaded: formats.LoadedHistory, outcome: ModelResult, options: CheckOptions, meter: Meter
 ) -> FileResult:
     """Return the outcome in a form that can be sent between processes, with its text and any SVG already rendered."""
-    flags, result, seconds = options.flags, outcome.result, meter.seconds
+    flags = options.flags
+    result = outcome.result
+    seconds = meter.seconds
     svg = None
     if flags.graph and (violation := result.violation or result.anomaly) is not None:
         from splitbrain.checkers.svg.image import render_svg
@@ -275,7 +279,8 @@ def _load_recorded_workload(
     if name not in WORKLOADS or WORKLOADS[name].check is Register.check:
         return None
     workload = WORKLOADS[name]()
-    workload.isolation, workload.consistency = isolation, consistency
+    workload.isolation = isolation
+    workload.consistency = consistency
     if consistency is not None and not workload.can_check(consistency):
         return None
     return workload if isolation is None or workload.has_transactions else None

@@ -130,7 +130,8 @@ class CheckFlags:
     def list_given(self) -> Iterator[list[str]]:
         """Yield the words of each option that differs from its default."""
         for field in dataclasses.fields(self):
-            value, flag = getattr(self, field.name), get_args(field.type)[1].flag or f"--{field.name.replace('_', '-')}"
+            value = getattr(self, field.name)
+            flag = get_args(field.type)[1].flag or f"--{field.name.replace('_', '-')}"
             for item in value if isinstance(value, list) else [value] * (value != field.default):
                 yield [flag] if item is True else [flag, str(item)]
 
@@ -181,7 +182,8 @@ def parse_flags(flags: CheckFlags) -> CheckOptions:
     for f, meaning in results.items():
         if meaning not in MEANINGS:
             raise UsageError(f"--result {f}={meaning}: expected one of the meanings {', '.join(MEANINGS)}")
-    limits, budget = _parse_limits(flags), Budget(seconds=flags.time_limit, bytes=flags.memory_limit)
+    limits = _parse_limits(flags)
+    budget = Budget(seconds=flags.time_limit, bytes=flags.memory_limit)
     return CheckOptions(
         flags, _parse_conventions(flags), parse_initial_value(flags.init, limits), results, budget, limits
     )
@@ -189,7 +191,8 @@ def parse_flags(flags: CheckFlags) -> CheckOptions:
 
 def _merge_mapping(flags: CheckFlags, path: Path) -> CheckFlags:
     """Return the options together with those of the file. The command line takes precedence."""
-    merged, defaults = _read_mapping(path), CheckFlags()
+    merged = _read_mapping(path)
+    defaults = CheckFlags()
     roles = {_split_field(argument)[0] for argument in flags.fields or ()}
     merged["fields"] = [argument for argument in merged["fields"] if _split_field(argument)[0] not in roles]
     for name, value in merged.items():

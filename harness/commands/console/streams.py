@@ -56,7 +56,8 @@ class Streams:
 
     def __init__(self) -> None:
         _reserve_standard_descriptors()
-        self._output, self._errors = _TolerantWriter(1), _TolerantWriter(2)
+        self._output = _TolerantWriter(1)
+        self._errors = _TolerantWriter(2)
         sys.stdout = _open_text_stream(self._output, line_buffering=self._output.isatty())
         sys.stderr = _open_text_stream(self._errors, line_buffering=True)
 

@@ -304,7 +304,8 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         return True
 
     def cleanup_record(self) -> Mapping[str, object]:
-        identity, host = engine.engine_identity(), os.environ.get("DOCKER_HOST")
+        identity = engine.engine_identity()
+        host = os.environ.get("DOCKER_HOST")
         return {"token": self._token, "hosts": dict(self._hosts), "engine": identity, "host": host}
 
     @classmethod
@@ -367,10 +368,12 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
 
         If it took the address of a node that is down, that node gets its old one, so that the two are never confused.
         """
-        old, new = self._locations[node].address, networking.addresses.get(self._network)
+        old = self._locations[node].address
+        new = networking.addresses.get(self._network)
         if new is None:
             raise EnvironmentFailure(f"{node}: it has no address in the network {self._network} any more")
-        renamed, before = {old: new, new: old}, (dict(self._locations), dict(self._endpoints))
+        renamed = {old: new, new: old}
+        before = (dict(self._locations), dict(self._endpoints))
         for name, location in before[0].items():
             self._locations[name] = replace(location, address=renamed.get(location.address, location.address))
             host, port = self._endpoints[name]

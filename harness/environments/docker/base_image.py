@@ -143,7 +143,8 @@ def _why_cannot_bootstrap() -> str | None:
 
 async def _build_debian_archive(directory: Path) -> Path:
     """Return a tar archive of a minimal Debian with the packages that a node needs."""
-    root, archive = directory / "root", directory / "base.tar"
+    root = directory / "root"
+    archive = directory / "base.tar"
     debootstrap = ["debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", _SUITE, str(root)]
     await run_program(*_DIE_WITH_PARENT, *debootstrap, deadline_s=_STEP_DEADLINE_S)
     excluded = ("./var/cache/apt/*.bin", "./var/cache/apt/archives/*.deb", "./var/lib/apt/lists/*")

@@ -235,7 +235,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
                 # Shielded, or a cancellation would wait for the thread, which ends only when the command is closed.
                 await asyncio.shield(run_in_thread("docker", running.wait, timeout_s))
             except TimeoutError:
-                result, kill = running.result(), partial(kill_commands, agent=self._agent_container(node), mark=mark)
+                result = running.result()
+                kill = partial(kill_commands, agent=self._agent_container(node), mark=mark)
                 with suppress(EnvironmentFailure):  # a fault may kill the container meanwhile; else the teardown will
                     await self._call_container(f"kill a command on {node}", container, kill)
                 return result._replace(status=None)
@@ -248,7 +249,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
         The container itself stands for whatever listens on the node's port.
         """
-        observation, names = await super().observe(node), self._role_containers(node)
+        observation = await super().observe(node)
+        names = self._role_containers(node)
         running = await self._inspect_running(node)
         pid = next((state.pid for state in running.values()), None)
         paused = pid is not None and all(state.paused for state in running.values())
@@ -307,7 +309,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         return next(iter(await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)), None)
 
     async def sample_process(self, node: Node) -> ProcessSample:
-        streams, running = await self._stream_logs(node), await self._inspect_running(node)
+        streams = await self._stream_logs(node)
+        running = await self._inspect_running(node)
         is_paused = bool(running) and all(state.paused for state in running.values())
         return ProcessSample(bool(running), is_paused, sum(stream.printed_bytes for stream in streams))
 
@@ -333,7 +336,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
 
     async def _read_times(self, node: Node) -> LogTimes:
         """Ask the engine, which dates each line. The containers have no supervisor."""
-        asked_ns, engine_s = self.now_ns(), await self._engine.call("ask for the time", containers.read_engine_time)
+        asked_ns = self.now_ns()
+        engine_s = await self._engine.call("ask for the time", containers.read_engine_time)
         origin_ns = self._align_clock(int(engine_s * 1e9), asked_ns, self.origin.wall_ns)
         read = partial(containers.list_log_times, names=self._log_containers(node), since=self._logs_since)
         marks = await self._engine.call(f"read the log of {node}", read, ENGINE_DEADLINE_S)
@@ -343,7 +347,8 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
         """Copy the file through the agent, except for `node.log`, which is the engine's log of the containers."""
         if name == _LOG_FILE:
-            names, patterns = self._log_containers(node), self._system.fatal_log_patterns
+            names = self._log_containers(node)
+            patterns = self._system.fatal_log_patterns
             save = partial(
                 containers.save_log, names=names, target=target, since=self._logs_since, kept_patterns=patterns
             )

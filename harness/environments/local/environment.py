@@ -205,7 +205,8 @@ class LocalEnvironment(AgentEnvironment):
         while self._private_tmps:
             self._private_tmps.popitem()[1].close()
         if self._aliases is not None:
-            aliases, self._aliases = self._aliases, None
+            aliases = self._aliases
+            self._aliases = None
             unmount(aliases)
         await self.reclaim(self.cleanup_record(), self.say)
 
@@ -247,7 +248,8 @@ class LocalEnvironment(AgentEnvironment):
 
     async def _remove_scratch(self) -> None:
         if self._scratch is not None:
-            scratch, self._scratch = self._scratch, None
+            scratch = self._scratch
+            self._scratch = None
             await asyncio.to_thread(scratch.remove)
 
     async def fetch(self, directory: Path) -> None:

@@ -36,7 +36,9 @@ _PROBE_TIMEOUT_S = 5.0
 _REFUSED = 113
 """The exit code of a fork that was not allowed to create the namespace. No command of splitbrain has it."""
 
-_CLONE_NEWNS, _CLONE_NEWPID, _CLONE_NEWNET = 0x20000, 0x20000000, 0x40000000
+_CLONE_NEWNS = 0x20000
+_CLONE_NEWPID = 0x20000000
+_CLONE_NEWNET = 0x40000000
 _RECURSIVE_PRIVATE = 0x4000 | 0x40000  # MS_REC | MS_PRIVATE
 _NOSUID_NODEV_NOEXEC = 2 | 4 | 8
 

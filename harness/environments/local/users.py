@@ -75,7 +75,8 @@ def _create_with_many_ids() -> int | None:
         return None
     subordinate = {} if is_root else {kind: _find_subordinate_range(kind) for kind in ("uid", "gid")}
     # Only a process outside the namespace may map several ids, so another one holds the namespace meanwhile.
-    holder_command, pipe = ["unshare", "--user", "sh", "-c", "echo; read end"], subprocess.PIPE
+    holder_command = ["unshare", "--user", "sh", "-c", "echo; read end"]
+    pipe = subprocess.PIPE
     with subprocess.Popen(holder_command, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL) as holder:
         assert holder.stdout is not None
         if not holder.stdout.readline():

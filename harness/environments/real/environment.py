@@ -407,7 +407,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
         """See `FaultActions.stop`. The shutdown is polled, because it may take longer than an agent may block."""
-        was_running, deadline_ns = (await self.sample_process(node)).is_running, self.now_ns() + int(timeout_s * 1e9)
+        was_running = (await self.sample_process(node)).is_running
+        deadline_ns = self.now_ns() + int(timeout_s * 1e9)
         await self._call_agent(node, "terminate")
         await self._layers.note_kill(node)  # a node that is held at a crash point could not shut down
         while True:
@@ -466,7 +467,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         """Run a command on the node, at most once. Polls for the result, so that the agent can serve other requests."""
-        name, variables = secrets.token_hex(8), ask_adapter(self._system, "variables", *self._adapter_arguments(node))
+        name = secrets.token_hex(8)
+        variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
         await self._call_agent(
             node, "start_command", name=name, command=command, variables=variables, stdin=stdin, timeout_s=timeout_s
         )
@@ -666,7 +668,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def probe_links(self, pairs: Iterable[Pair]) -> frozenset[Pair]:
         """Send probes, and return the pairs for which one arrives within `_PROBE_TIMEOUT_S`."""
-        expected, token = frozenset(pairs), secrets.token_hex(8)
+        expected = frozenset(pairs)
+        token = secrets.token_hex(8)
         targets: dict[Node, list[tuple[str, int]]] = {}
         for source, destination in sorted(expected):
             port = self._locations[destination].probe_port

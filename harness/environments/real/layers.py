@@ -76,7 +76,8 @@ class NodeLayers:
 
     async def rule_out_impossible(self) -> None:
         """Keep only the wanted layers that work on all nodes."""
-        nodes, layers = self._environment.nodes, sorted(self.wanted)
+        nodes = self._environment.nodes
+        layers = sorted(self.wanted)
         if self._has_tried or not layers:
             return
         self._has_tried = True
@@ -224,7 +225,8 @@ class NodeLayers:
 
     async def find_unused(self) -> Mapping[str, str]:
         """See `Machines.find_unused`."""
-        unused, nodes = {}, self._environment.nodes
+        unused = {}
+        nodes = self._environment.nodes
         if self.has_clock and not any(await gather_all(self._call(node, CLOCK, "was_read") for node in nodes)):
             unused[CLOCK] = NO_CLOCK_READ
         if self.has_disk and not await self._has_written() and not await self._search.find():

@@ -74,7 +74,8 @@ class AddressBook:
     """
 
     def __init__(self, primary: Mapping[Node, str], discovered: Mapping[Node, Addresses]) -> None:
-        self._primary, self._discovered = primary, discovered
+        self._primary = primary
+        self._discovered = discovered
         machine_counts = Counter(address for addresses in discovered.values() for address in addresses.every)
         self._owners = {
             address: node

@@ -171,7 +171,8 @@ class _Session:
 
     def _read_replies(self) -> None:
         """Pass each reply to the event loop until the channel ends, then fail the session. Runs in its own thread."""
-        buffer, decode = bytearray(), msgspec.json.Decoder(_Reply).decode
+        buffer = bytearray()
+        decode = msgspec.json.Decoder(_Reply).decode
         try:
             while data := self._channel.receive():
                 self._note_sign_of_life()
@@ -208,7 +209,8 @@ class _Session:
     def _fail(self, error: OSError) -> None:
         """Mark the session as lost, and fail all pending requests with `error`."""
         self.is_lost = True
-        waiting, self._pending = self._pending, {}
+        waiting = self._pending
+        self._pending = {}
         for future in waiting.values():
             if not future.done():
                 future.set_exception(error)

@@ -36,7 +36,8 @@ class SimFuture:
 
     def set_result(self, value: Any, /) -> None:  # noqa: ANN401 - whatever the waiter expects
         assert not self._done, "a future is set once"
-        self._done, self._value = True, value
+        self._done = True
+        self._value = value
         if self._waiter is not None:
             self._waiter()
 
@@ -47,7 +48,8 @@ class SimFuture:
 
     def set_exception(self, error: Exception) -> None:
         assert not self._done, "a future is set once"
-        self._done, self._error = True, error
+        self._done = True
+        self._error = error
         if self._waiter is not None:
             self._waiter()
 
@@ -177,7 +179,8 @@ class Loop:
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Process events until `main` has ended, and return its result. Remaining tasks are closed."""
         outcome = self.spawn(main())
-        heap, ready = self._heap, self.ready
+        heap = self._heap
+        ready = self.ready
         try:
             while not outcome._done:
                 if ready:

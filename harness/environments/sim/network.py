@@ -76,7 +76,8 @@ class SimNetwork:
 
     def cut_clients(self, nodes: Iterable[Node]) -> None:
         """Drop what clients send to these nodes, and no others; replies still reach the clients."""
-        touched, self._cut_from_clients = self._cut_from_clients, frozenset(nodes)
+        touched = self._cut_from_clients
+        self._cut_from_clients = frozenset(nodes)
         self._update_baselines(touched | self._cut_from_clients)
 
     def is_cut_from_clients(self, node: Node) -> bool:
@@ -113,7 +114,8 @@ class SimNetwork:
 
     def _active_filter_totals(self, node: Node) -> dict[PacketFilter, int]:
         """Return how many packets each active kind of filter has caught at the node during the whole run."""
-        counts, kinds = self.counts[node], dict[PacketFilter, int]()
+        counts = self.counts[node]
+        kinds = dict[PacketFilter, int]()
         if self._grudge.get(node):
             kinds[PacketFilter.CUT] = counts.dropped
         if self._isolated:
@@ -142,7 +144,8 @@ class SimNetwork:
 
     def make_sender(self, source: Node, destination: Node, deliver: Delivery) -> Delivery:
         """Return a function that sends a packet to `deliver`: usually once, but sometimes late, twice or never."""
-        uniform, after = self._link_streams[source, destination].random, self._loop.after
+        uniform = self._link_streams[source, destination].random
+        after = self._loop.after
 
         def arrive(packet: bytes) -> None:
             if self._grudge or self._shaped or self._isolated:
@@ -171,7 +174,8 @@ class SimNetwork:
 
     def arrive(self, source: Node, destination: Node, deliver: Delivery, packet: bytes) -> bool:
         """Apply the active faults to an arriving packet, deliver it if it survives, and return whether it does."""
-        is_cut, is_isolated = source in self._grudge.get(destination, ()), self._isolated in (source, destination)
+        is_cut = source in self._grudge.get(destination, ())
+        is_isolated = self._isolated in (source, destination)
         if is_cut or is_isolated:
             self.counts[destination].dropped += is_cut
             self.counts[destination].isolated += is_isolated
@@ -262,7 +266,8 @@ class ShapedLink:
 
     def delays_ns(self, now_ns: int, size_bytes: int) -> tuple[int, ...]:
         """Return the delay of each copy of a packet that arrives now: none if it is lost, two if it is duplicated."""
-        schedule, counts = self._scheduler.decide(now_ns, size_bytes), self._counts
+        schedule = self._scheduler.decide(now_ns, size_bytes)
+        counts = self._counts
         delays = tuple(release_ns - now_ns for release_ns in schedule.releases_ns)
         counts.shaped += 1
         counts.lost += not delays

@@ -240,7 +240,8 @@ class SshConnection:
 
     def _describe_changed_key(self, error: paramiko.BadHostKeyException) -> str:
         host = self.endpoint.host if self.endpoint.port == 22 else f"[{self.endpoint.host}]:{self.endpoint.port}"
-        actual, known = error.key.fingerprint, error.expected_key.fingerprint
+        actual = error.key.fingerprint
+        known = error.expected_key.fingerprint
         return (
             f"{self.host.node}: the host key of {host} has changed from {known} to {actual}: another machine may be "
             f"answering; if the change is expected, remove the old key with ssh-keygen -R '{host}'"
@@ -405,7 +406,8 @@ def _read_stderr(channel: paramiko.Channel) -> bytes:
 def _skip_greeting(channel: paramiko.Channel) -> None:
     """Read up to where the command's own output begins. Raises OSError if the login never gets to the command."""
     channel.settimeout(_BOUND_S)
-    greeting, end = bytearray(), _OUTPUT_MARKER.encode()
+    greeting = bytearray()
+    end = _OUTPUT_MARKER.encode()
     while not greeting.endswith(end):
         if not (byte := channel.recv(1)):
             if not channel.eof_received:

@@ -167,7 +167,8 @@ def _measure_deviation(before: ClusterObservation, now: ClusterObservation, node
     If the node does not report its clock, return the offset measured from outside the process, or None if there is
     none.
     """
-    earlier, later = before.statuses.get(node), now.statuses.get(node)
+    earlier = before.statuses.get(node)
+    later = now.statuses.get(node)
     if earlier is None or later is None or earlier.clock_ns is None or later.clock_ns is None:
         shift = _read_shift(now, node)
         return None if shift.off_ns is None else (shift.off_ns, max(1, shift.error_ns))
@@ -177,7 +178,8 @@ def _measure_deviation(before: ClusterObservation, now: ClusterObservation, node
 
 def _measure_rate(since: ClusterObservation, now: ClusterObservation, node: Node) -> float | None:
     """Return the rate of the node's clock between two observations; None if it is unreadable or they are too close."""
-    first, last = _read_shift(since, node), _read_shift(now, node)
+    first = _read_shift(since, node)
+    last = _read_shift(now, node)
     if first.off_ns is not None and last.off_ns is not None and first.time_ns is not None and last.time_ns is not None:
         passed_ns = last.time_ns - first.time_ns
         return round(1 + (last.off_ns - first.off_ns) / passed_ns, 4) if passed_ns > _TOLERANCE_NS else None

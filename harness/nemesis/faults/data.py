@@ -77,7 +77,8 @@ class LostData(Injection, frozen=True):
         return build_process_evidence(changes, self.measure, self.nodes, observed.older_listeners(self.nodes))
 
     def undo_evidence(self, observed: Observations) -> Evidence:
-        old, new = observed.before.nodes, observed.now.nodes
+        old = observed.before.nodes
+        new = observed.now.nodes
         replaced = {node: new[node].member for node in self.nodes if new[node].member != old[node].member}
         states = {node: _describe_state(node, observed) for node in self.nodes if node not in replaced}
         return {key: nodes for key, nodes in (("afterwards", states), (REPLACED, replaced)) if nodes}

@@ -202,7 +202,8 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
 
         A node need not read the bit, but then it must at least have used its disk while it served clients.
         """
-        now, before = observed.now, observed.before
+        now = observed.now
+        before = observed.before
         has_waited = now.time_ns - before.time_ns >= _CORRUPT_START_TIMEOUT_NS
         corrupted = {
             node: report

@@ -129,7 +129,8 @@ class ChangedMembers(Injection, frozen=True, omit_defaults=True):
 
 def _replaced_pid(node: Node, observed: Observations) -> int | None:
     """Return the pid that the node had before the fault if its member has changed since, else None."""
-    before, now = observed.before.nodes[node], observed.now.nodes[node]
+    before = observed.before.nodes[node]
+    now = observed.now.nodes[node]
     return None if before.member == now.member else before.pid
 
 

@@ -106,7 +106,8 @@ class Partition(Injection, frozen=True):
         A dropped packet is not required on each node, since many links are idle: Raft followers do not talk to each
         other. Helpers cannot be probed, so for them the filters must be in place.
         """
-        links, dropped = self.cut_links, observed.caught(self.nodes, PacketFilter.CUT)
+        links = self.cut_links
+        dropped = observed.caught(self.nodes, PacketFilter.CUT)
         probes = nonzero_counts(
             (node, observed.increase(node, lambda observation: observation.probes)) for node in self.nodes
         )
@@ -215,7 +216,8 @@ class PartitionFault(Fault, frozen=True, kw_only=True):
 
     def _isolate_nodes(self, nodes: Sequence[Node], named: Sequence[Node]) -> Grudge:
         """Return the grudge that cuts the named nodes off from the others; for `one-link`, from each other."""
-        inside, outside = [node for node in nodes if node in named], [node for node in nodes if node not in named]
+        inside = [node for node in nodes if node in named]
+        outside = [node for node in nodes if node not in named]
         if self.shape == "one-link" or not outside:
             return complete_grudge([[node] for node in inside])
         return one_way((inside, outside)) if self.shape == "one-way" else complete_grudge((inside, outside))

@@ -38,8 +38,12 @@ from splitbrain.harness.timeline.build import find_violation_period
 from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
 from splitbrain.harness.workloads import WORKLOADS
 
-README, _TIMELINE = "README.md", "timeline.txt"
-_MAX_OPERATIONS, _MAX_DETAIL_LINES, _MAX_CRASHES, _EARLIER_EVENTS = 15, 30, 3, 8
+README = "README.md"
+_TIMELINE = "timeline.txt"
+_MAX_OPERATIONS = 15
+_MAX_DETAIL_LINES = 30
+_MAX_CRASHES = 3
+_EARLIER_EVENTS = 8
 
 _PROMISES = {
     "recovery": "Once all faults have ended, the nodes start again and serve their clients.",
@@ -69,7 +73,9 @@ class BugReport:
     """The report on the failure that decided a run's verdict. The caller must have confirmed the code of `test`."""
 
     def __init__(self, run: Path, test: Test, directory: Path) -> None:
-        self._run, self._test, self._directory = run, test, directory
+        self._run = run
+        self._test = test
+        self._directory = directory
         self._results = results = load_results(run)
         self._failed = {name: check for name, check in results.checks.items() if check.verdict is Verdict.INVALID}
         self._check = min(self._failed, key=lambda name: not results.reason.startswith(self._failed[name].reason))
@@ -77,7 +83,8 @@ class BugReport:
         self._system = test.new_system()
         self._reproducer = Reproducer(self._system, test.nodes, directory)
         printed = read_occurrences(run, list_logs(run), results.variables)
-        self._variables, self._run_prefix = Variables([*self._reproducer.variables, *printed]), f"{run.resolve()}/"
+        self._variables = Variables([*self._reproducer.variables, *printed])
+        self._run_prefix = f"{run.resolve()}/"
 
     @property
     def hidden_variables(self) -> list[str]:
@@ -130,7 +137,9 @@ class BugReport:
     # -- sections
 
     def _summarize(self) -> Iterator[str]:
-        results, test, check = self._results, self._test, self._failed[self._check]
+        results = self._results
+        test = self._test
+        check = self._failed[self._check]
         rule = check.identity.rule if check.identity and self._check in ("linearizable", "exits") else None
         yield f"# {self._text(self._system.name)}: {self._text(rule or meaning(Verdict.INVALID, [self._check]))}"
         yield f"**Promised:** {self._text(self._describe_promise())}"

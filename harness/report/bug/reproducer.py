@@ -41,7 +41,8 @@ class Reproducer:
     """Describes a cluster on loopback addresses, and writes its files to `directory`. Raises `UsageError`."""
 
     def __init__(self, system: System, names: Sequence[str], directory: Path) -> None:
-        self._system, self._directory = system, directory
+        self._system = system
+        self._directory = directory
         self._nodes = {
             name: NodeLocation(name, f"127.0.0.{number + 1}", system.port + number * _PORT_STEP, str(directory / name))
             for number, name in enumerate(names)
@@ -78,7 +79,8 @@ class Reproducer:
 
     def _prepare_node(self, crash: Crash) -> tuple[list[str], list[str]]:
         """Write the node's files. Return the commands that prepare its directory, and those that start it."""
-        node, nodes = self._nodes[crash.node], [*self._nodes.values()]
+        node = self._nodes[crash.node]
+        nodes = [*self._nodes.values()]
         directory = Path(node.directory)
         variables = self._create_variables(directory)
         files = ask_adapter(self._system, "files", node, nodes)
@@ -109,7 +111,8 @@ class Reproducer:
             names = [name for name in sorted(variables.used) if f"@{name}@" in text]
             path.with_name(path.name + ".in" * bool(names)).write_text(text, encoding="utf-8")
             if names:
-                script, file = "; ".join(f"s|@{name}@|${name}|g" for name in names), str(path.relative_to(directory))
+                script = "; ".join(f"s|@{name}@|${name}|g" for name in names)
+                file = str(path.relative_to(directory))
                 commands.append(f'sed "{script}" {shlex.quote(file + ".in")} > {shlex.quote(file)}')
         return commands
 
@@ -121,7 +124,8 @@ class Reproducer:
             or not isinstance(read.key, int)
         ):
             return []
-        variables, node = self._create_variables(self._directory), next(iter(self._nodes.values()))
+        variables = self._create_variables(self._directory)
+        node = next(iter(self._nodes.values()))
         words = to_argv(ask_adapter(self._system, "read_command", node, read.key))
         command = " ".join(variables.replace(word, '"${}"', shlex.quote) for word in words)
         self.needed |= variables.used - {"PWD"}

@@ -56,7 +56,9 @@ _MAX_MARKS_PER_CELL = 400
 
 _MAX_COLUMNS = 8
 _MAX_CAMPAIGNS = 60
-_HEIGHT, _WIDTH, _MAX_COLUMN_WIDTH = 120, 1060, 40
+_HEIGHT = 120
+_WIDTH = 1060
+_MAX_COLUMN_WIDTH = 40
 
 
 def render_campaign_page(history: CampaignHistory, link: Link | None = None) -> str:
@@ -98,7 +100,8 @@ def _suggest_commands(history: CampaignHistory) -> list[tuple[str, str]]:
 
 def _render_sections(history: CampaignHistory, decision: GateDecision, url_for: Link) -> Iterable[str]:
     """Yield the page's sections, some of them empty. A failure is known if an earlier run in the store has it."""
-    rows, began = history.audit.rows, min((row.began for row in history.audit.rows), default=0.0)
+    rows = history.audit.rows
+    began = min((row.began for row in history.audit.rows), default=0.0)
     comparison = compare_campaigns([row for row in history.all_rows if row.began < began], rows)
     for title, failures in (("New failures", comparison.new), ("Known failures", comparison.known)):
         yield render_section(title, *(_render_failure(one, history, url_for) for one in list_failures(failures)))
@@ -229,10 +232,13 @@ def _render_matrix(cells: Sequence[Cell], rows: Sequence[Row], url_for: Callable
     If that would be too many columns, there is a row for each cell instead.
     """
     varied = _find_varied_axes(cells)
-    row_axes, column_axes = varied[:1], varied[1:]
+    row_axes = varied[:1]
+    column_axes = varied[1:]
     columns = list(dict.fromkeys(_format_axes(cell, column_axes) for cell in cells))
     if len(columns) > _MAX_COLUMNS:
-        row_axes, column_axes, columns = varied, [], [""]
+        row_axes = varied
+        column_axes = []
+        columns = [""]
     runs: defaultdict[tuple[str, str], list[Row]] = defaultdict(list)
     for row in rows:
         runs[_format_axes(row.cell, row_axes), _format_axes(row.cell, column_axes)].append(row)
@@ -320,7 +326,8 @@ def _render_trend(campaigns: Sequence[CampaignCounts], current: str, url_for: Ca
         )
         for index, campaign in enumerate(shown)
     ]
-    first, last = _format_start_time(shown[0]), _format_start_time(shown[-1])
+    first = _format_start_time(shown[0])
+    last = _format_start_time(shown[-1])
     return (
         '<p class="legend">Invalid runs above the line, those without a verdict below it; a dot: neither. '
         f"From {escape_html(first)} to {escape_html(last)}.</p>"
@@ -344,7 +351,8 @@ def _render_trend_column(
     `x` and `step` are its left edge and width. `counts` are the numbers of invalid runs and of runs without a verdict.
     """
     invalid, no_verdict = counts
-    width, middle = step * 0.7, x + step / 2
+    width = step * 0.7
+    middle = x + step / 2
     total = sum(campaign.counts.values())
     name = escape_html(
         f"{_format_start_time(campaign)}: {invalid} invalid, {no_verdict} without a verdict, of {total} runs"

@@ -44,7 +44,8 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
 
     Raises `EnvironmentFailure` if the second simulation differs from the first.
     """
-    results, check = load_results(run).with_failure_first(signature), signature.checker
+    results = load_results(run).with_failure_first(signature)
+    check = signature.checker
     liveness = convert_or_none(results.checks[check].violation, LivenessViolation)
     last_ns = _find_end_ns(run, results, check, liveness)
     has_programs = not has_built_in_nodes(test.system_class)
@@ -54,14 +55,17 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
     times_ns[check], end_ns = last_ns, recording.end_ns
 
     markers = [*_mark_faults(run, results), *_mark_operations(results, check)]
-    markers, states = [marker for marker in markers if marker.time_ns <= end_ns], []
+    markers = [marker for marker in markers if marker.time_ns <= end_ns]
+    states = []
     for name, time_ns in sorted(times_ns.items(), key=lambda item: item[1]):
         text = short(f"check {name}: {results.checks[name].reason}", MAX_TEXT_LENGTH)
-        time_s, cited = min(time_ns, end_ns) / 1e9, timeline.list_cited_nodes(results, name)
+        time_s = min(time_ns, end_ns) / 1e9
+        cited = timeline.list_cited_nodes(results, name)
         markers.append(Marker(min(time_ns, end_ns), Row(time_s, "violation", text), follows_steps=True))
         if not has_programs:
             states.append(compare_states(time_s, text, recording.states[time_ns], cited))
-    steps, drawn = list(recording.steps), None
+    steps = list(recording.steps)
+    drawn = None
     if has_programs:
         fault_times_ns = [marker.time_ns for marker in markers if marker.row.kind in ("fault", "heal")]
         steps, drawn = choose_steps(steps, read_events(run / HISTORY) or (), fault_times_ns)

@@ -108,7 +108,8 @@ def _choose_messages(messages: Sequence[Message], operations: _Operations, chang
     idle = (message for message in messages if not operations.is_any_open(message.sent_ns))
     repeats = _Repeats((str(message), (message.source, message.destination)) for message in idle)
     for message in messages:
-        is_periodic, link = repeats.is_periodic(str(message)), (message.source, message.destination)
+        is_periodic = repeats.is_periodic(str(message))
+        link = (message.source, message.destination)
         message.folded_name = f"{'periodic' if is_periodic else 'repeated'} message" if message.fields else ""
         is_new = repeats.is_new(str(message), link, *message.drops[:1], bisect_right(changes_ns, message.sent_ns))
         if is_new or (CLIENTS in link and message.fields):

@@ -75,7 +75,8 @@ def _choose_messages(events: Sequence[Step | Marker]) -> set[Message]:
             equal.clear()
         if isinstance(event, Marker) or (message := event.message) is None or message.destination == CLIENTS:
             continue
-        link, is_new = (message.source, message.destination), False
+        link = (message.source, message.destination)
+        is_new = False
         if message.name == "read":
             heartbeats.clear()
         if message.is_heartbeat and event.is_reading:
@@ -171,7 +172,8 @@ def _continues(steps: Sequence[Step], step: Step) -> bool:
 def _cut_after_last_fault(lines: list[_Line]) -> list[_Line]:
     """Omit the end of a long liveness failure, but keep the violation."""
     last_fault = max((index for index, line in enumerate(lines) if line.row.kind in ("fault", "heal")), default=0)
-    kept, rest = lines[: last_fault + _MAX_ROWS_AFTER_LAST_FAULT], lines[last_fault + _MAX_ROWS_AFTER_LAST_FAULT :]
+    kept = lines[: last_fault + _MAX_ROWS_AFTER_LAST_FAULT]
+    rest = lines[last_fault + _MAX_ROWS_AFTER_LAST_FAULT :]
     violations = [line for line in rest if line.row.kind == "violation"]
     if len(rest) == len(violations):
         return lines
@@ -221,7 +223,9 @@ def _label_rows(lines: Iterable[_Line]) -> Iterator[Row]:
         if not line.steps:
             yield line.row
             continue
-        first, last, text = line.steps[0], line.steps[-1], line.row.text
+        first = line.steps[0]
+        last = line.steps[-1]
+        text = line.row.text
         effects = "; ".join(effect for step in line.steps for effect in step.effects)
         if first.kind == "send":
             messages = [step.message for step in line.steps if step.message]
@@ -230,7 +234,8 @@ def _label_rows(lines: Iterable[_Line]) -> Iterator[Row]:
         elif (message := first.message) is not None:
             is_latest = last_sent.get((message.source, message.destination, message.name)) is message
             text = _describe_receipt(first, message, has_fields=bool(effects) or not is_latest)
-        text, effects = short(text, MAX_TEXT_LENGTH), short(effects, MAX_TEXT_LENGTH)
+        text = short(text, MAX_TEXT_LENGTH)
+        effects = short(effects, MAX_TEXT_LENGTH)
         yield Row(line.row.time_s, first.kind, text, first.node, effects, last.role, last.term)
 
 

@@ -23,7 +23,8 @@ _MAX_SESSIONS = 40
 _ENTRIES_AROUND = 5
 """How many entries are shown before and after the first difference between logs, and at the end of each log."""
 
-_COMPACTED, _NOT_COPIED = "in snapshot", "..."
+_COMPACTED = "in snapshot"
+_NOT_COPIED = "..."
 
 
 def compare_states(
@@ -45,7 +46,8 @@ def compare_states(
 def _build_row(name: str, texts: Sequence[str], groups: Sequence[object] | None = None) -> list[Cell]:
     """Return a row in which a value is marked unless most of the values in its group are equal to it."""
     pairs = list(zip(groups or [None] * len(texts), texts, strict=True))
-    sizes, counts = Counter(group for group, _ in pairs), Counter(pairs)
+    sizes = Counter(group for group, _ in pairs)
+    counts = Counter(pairs)
     cells = [Cell(short(text, MAX_TEXT_LENGTH), 2 * counts[group, text] <= sizes[group]) for group, text in pairs]
     return [Cell(short(name)), *cells]
 

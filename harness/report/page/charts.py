@@ -160,7 +160,8 @@ class TimeScale(NamedTuple):
         """Return the scale of a history. It is timed only if the times look like nanoseconds; else ranks are used."""
         if not len(history):
             return cls(0, 1, is_timed=False)
-        first, last = history.operations[0], history.operations[-1]
+        first = history.operations[0]
+        last = history.operations[-1]
         if first.call_time is None or last.call_time is None:
             return cls(0, 1, is_timed=False)
         in_ns = isinstance(last.call_time, int) and last.call_time - first.call_time >= MIN_NANOSECOND_SPAN
@@ -176,7 +177,8 @@ class TimeScale(NamedTuple):
 
     def to_ms_list(self, times: Iterable[float]) -> list[float]:
         """Convert many times at once, faster than calling `to_ms` for each."""
-        start, per_ms = self.start, self.per_ms
+        start = self.start
+        per_ms = self.per_ms
         return [(time - start) / per_ms for time in times]
 
     def call_ms(self, op: Operation) -> float:
@@ -201,7 +203,8 @@ class Spans:
         self.kinds, kind = _classify_operations(history.operations)
         calls, returns = _extract_times(history.operations, scale.is_timed)
         self.kind = array("l", kind)
-        self.begin_ms, self.end_ms = array("d", scale.to_ms_list(calls)), array("d", scale.to_ms_list(returns))
+        self.begin_ms = array("d", scale.to_ms_list(calls))
+        self.end_ms = array("d", scale.to_ms_list(returns))
 
     def __len__(self) -> int:
         return len(self.kind)

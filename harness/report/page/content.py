@@ -138,7 +138,8 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
 
     The history is checked here if the run has no results, or if they lack the counterexample.
     """
-    results, test = read_results(directory) or _load_results_from_row(directory), read_test(directory)
+    results = read_results(directory) or _load_results_from_row(directory)
+    test = read_test(directory)
     shrunk = shrunk_run.read_summary(directory)
     signature = signature or (shrunk.signature if shrunk else None)
     results = results and results.with_failure_first(signature)
@@ -152,11 +153,13 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
     isolation = read_isolation_level(directory)
     example = find_counterexample(history, results, test, isolation)
     spans = Spans(history, scale)
-    origin, samples = results.origin if results else None, _read_samples_by_node(directory)
+    origin = results.origin if results else None
+    samples = _read_samples_by_node(directory)
     nodes = _read_node_timelines(directory, origin, samples, faults)
     data = _build_page_data(history, spans, scale, faults, example, test, nodes)
     fatal_line = find_cited_line(directory, results) if results else None
-    violation, logs = _find_violation_period(directory, results, data.window), read_log_ends(directory)
+    violation = _find_violation_period(directory, results, data.window)
+    logs = read_log_ends(directory)
     is_about_order = claims_linearizability(test.workload, test.consistency)
     promise = name_promise(test.workload or "", test.consistency, isolation)
     content = PageText(
@@ -249,7 +252,8 @@ def _build_page_data(
         else example_indexes[-1:]
     )
     shown = sample_indexes(len(history), marked[0] if marked else None, example_indexes)
-    begin_ms, end_ms = spans.begin_ms[0] if spans else 0.0, spans.last_ms
+    begin_ms = spans.begin_ms[0] if spans else 0.0
+    end_ms = spans.last_ms
     quantiles, rates = compute_series(spans, begin_ms, end_ms)
     return PageData(
         begin_ms=begin_ms,

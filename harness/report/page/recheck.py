@@ -46,7 +46,8 @@ def extract_counterexample(result: Result) -> Example | None:
 
 def _check_with_workload(history: History, limit_s: float, test: SavedTest, isolation: str | None) -> Result:
     """Check a history with its workload's checker. User code is never imported: its model is inferred instead."""
-    budget, workload = Budget(seconds=limit_s), test.workload
+    budget = Budget(seconds=limit_s)
+    workload = test.workload
     if workload in WORKLOADS or workload in WORKLOADS.installed:
         instance = WORKLOADS.find(workload)()
         instance.isolation, instance.consistency = isolation, test.consistency or instance.consistency

@@ -72,7 +72,8 @@ def read_summary(run: Path) -> SavedSummary | None:
 def render_original(run: Path, summary: SavedSummary) -> str:
     """Return a paragraph that names the original run, with a link if it can be found, and how this run differs."""
     run = run.resolve()
-    original, complete = _find_original(run, summary.original), read_json(run / SUMMARY, Summary)
+    original = _find_original(run, summary.original)
+    complete = read_json(run / SUMMARY, Summary)
     where = "see the link above" if original else "it is no longer there"
     lines = render_comparison(msgspec.structs.replace(complete, original_run=where)) if complete else []
     text = "\n".join(map(escape_html, lines))
@@ -190,14 +191,19 @@ def _wrap_label(row: Row, columns: int) -> list[str]:
 def _draw_lanes(rows: Sequence[Row], xs: Mapping[str, int], ys: Sequence[int]) -> Iterator[str]:
     """Yield each lane in the style of the node's role, with a dot for each step and the term of a leader."""
     for lane, x in xs.items():
-        role, term, since_y, marks = "follower", 0, 0, []
+        role = "follower"
+        term = 0
+        since_y = 0
+        marks = []
         for row, y in zip(rows, ys, strict=False):
             if row.lane != lane:
                 continue
             marks.append(f'<circle cx="{x}" cy="{y}" r="2.5"/>')
             if row.role and (row.role, row.term) != (role, term):
                 yield f'<path class="{role}" d="M{x} {since_y}V{y}"/>'
-                role, term, since_y = row.role if row.role in _ROLES else "down", row.term, y
+                role = row.role if row.role in _ROLES else "down"
+                term = row.term
+                since_y = y
                 marks += [f'<text x="{x + 6}" y="{y + 12}">{term}</text>'] if role == "leader" else []
         yield f'<path class="{role}" d="M{x} {since_y}V{ys[-1] - _LINE_PX // 2}"/>'
         yield from marks
@@ -205,7 +211,10 @@ def _draw_lanes(rows: Sequence[Row], xs: Mapping[str, int], ys: Sequence[int]) -
 
 def _draw_arrow(arrow: Arrow, xs: Mapping[str, int], ys: Sequence[int]) -> str:
     """Return an arrow. That of a dropped message ends in a cross, just before its destination."""
-    x1, y1, x2, y2 = xs[arrow.source], ys[arrow.source_row], xs[arrow.destination], ys[arrow.destination_row]
+    x1 = xs[arrow.source]
+    y1 = ys[arrow.source_row]
+    x2 = xs[arrow.destination]
+    y2 = ys[arrow.destination_row]
     if arrow.kind != "dropped":
         return f'<path class="{arrow.kind}" d="M{x1} {y1}L{x2} {y2}"/>'
     x2 += 12 if x1 > x2 else -12

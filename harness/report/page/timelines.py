@@ -46,7 +46,9 @@ def read_node_timeline(
     clock, start_ns = (origin.clock, origin.monotonic_ns) if origin else (VIRTUAL_CLOCK, 0)
     uptimes: list[Period] = []
     leaderships: list[Leadership] = []
-    terms, commit, applied = _StepCurve(), _StepCurve(), _StepCurve()
+    terms = _StepCurve()
+    commit = _StepCurve()
+    applied = _StepCurve()
     previous_ms = 0.0
     leader_event: _TraceEvent | None = None
     leader_since_ms = 0.0
@@ -64,7 +66,8 @@ def read_node_timeline(
             leaderships.append(Leadership(leader_since_ms, previous_ms if is_boot else now_ms, leader_event.term))
             leader_event = None
         if event.role == "leader" and leader_event is None:
-            leader_event, leader_since_ms = event, now_ms
+            leader_event = event
+            leader_since_ms = now_ms
         terms.add(now_ms, event.term)
         commit.add(now_ms, event.commit)
         applied.add(now_ms, event.applied)

@@ -154,9 +154,11 @@ class Server:
         directory = self.store / target.path
         if (directory / "campaign.json").exists():
             campaign = CampaignDirectory(self.store, directory)
-            page, live = await run_in_threadpool(self._render_campaign, campaign), _is_live(directory)
+            page = await run_in_threadpool(self._render_campaign, campaign)
+            live = _is_live(directory)
         else:
-            page, live = await self._pages.render(directory), _is_live(directory)
+            page = await self._pages.render(directory)
+            live = _is_live(directory)
         page = page.replace("<body>", f"<body>{_render_template('links.html', {'path': target.path})}", 1)
         # The address is relative to the run's real directory, but the request may have come through `latest`.
         page = page.replace(ORIGINAL_LINK, f"{ORIGINAL_LINK}/store/{_quote_path(target.path)}/", 1)
@@ -222,7 +224,8 @@ class Choice(NamedTuple):
 def _build_runs_context(index: StoreIndex, query: Mapping[str, str]) -> dict[str, object]:
     """Return the context for `runs.html`. Raises `UsageError` if a query parameter is invalid."""
     filters = {name: value for name in _FILTER_FIELDS if (value := query.get(name, "").strip())}
-    row_filter, page = _parse_filter(filters), _parse_page_number(query.get("page", "1"))
+    row_filter = _parse_filter(filters)
+    page = _parse_page_number(query.get("page", "1"))
     result = index.find(row_filter, RUNS_PER_PAGE, (page - 1) * RUNS_PER_PAGE)
     total = sum(result.counts.values())
     first = (page - 1) * RUNS_PER_PAGE + 1

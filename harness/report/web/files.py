@@ -109,7 +109,8 @@ def _open_path(store: Path, name: str) -> tuple[int, StorePath] | None:
         descriptor = os.open(store / name.strip("/"), os.O_PATH | os.O_CLOEXEC)
     except (OSError, ValueError):
         return None
-    real, mode = Path(os.readlink(f"/proc/self/fd/{descriptor}")), os.fstat(descriptor).st_mode
+    real = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
+    mode = os.fstat(descriptor).st_mode
     if real.is_relative_to(store) and (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
         return descriptor, StorePath(real.relative_to(store), stat.S_ISDIR(mode))
     os.close(descriptor)
@@ -144,5 +145,6 @@ class _DrainableBuffer(io.RawIOBase):
 
     def drain(self) -> bytes:
         """Return the bytes written since the last call, and empty the buffer."""
-        data, self._chunks = b"".join(self._chunks), []
+        data = b"".join(self._chunks)
+        self._chunks = []
         return data

@@ -135,7 +135,8 @@ class Candidate(Struct, frozen=True):
                 for is_stop, time_s in enumerate((fault.begin_s, fault.end_s))
             ),
         )
-        steps, last_s = [], moments[0][0] - _LEAD_IN_S if moments else 0.0
+        steps = []
+        last_s = moments[0][0] - _LEAD_IN_S if moments else 0.0
         for time_s, index, is_stop in moments:
             fault = transient[index]
             if not is_stop and fault.pattern is not None:

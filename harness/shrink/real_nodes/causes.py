@@ -46,7 +46,8 @@ class Recording(Struct, frozen=True):
 
     def to_candidate(self, windows: Sequence[FaultWindow]) -> Candidate:
         """Return a candidate with these of the run's faults, and with its cluster and its load."""
-        test, order = self.test, self._order_nodes(windows)
+        test = self.test
+        order = self._order_nodes(windows)
         faults = tuple(self._plan(window, order) for window in windows)
         return Candidate(len(test.nodes), test.concurrency, test.rate, self.has_leader, faults, names=test.fixed_nodes)
 
@@ -80,7 +81,8 @@ class Recording(Struct, frozen=True):
 
     def _plan(self, window: FaultWindow, order: Sequence[Node]) -> PlannedFault:
         """Return the window as a fault that is aimed at ranks, or that chooses its targets again."""
-        aim, (begin_s, end_s) = fault_type(window.fault).aim(), _find_span(window)
+        aim = fault_type(window.fault).aim()
+        (begin_s, end_s) = _find_span(window)
         request = {name: value for name, value in window.asked.items() if name not in (ON, AT, NODES)}
         if window.lasting:
             return PlannedFault(f"{format_fault(window.fault, request)}:lasting", begin_s, end_s)

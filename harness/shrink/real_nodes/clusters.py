@@ -69,7 +69,8 @@ class FreshClusters:
 
         Raises `EnvironmentFailure` or `UsageError` if the recorded cluster cannot be started, and none has been yet.
         """
-        began_s, is_smaller = time.monotonic(), candidate.nodes < len(self._test.nodes)
+        began_s = time.monotonic()
+        is_smaller = candidate.nodes < len(self._test.nodes)
         is_hopeless = not (is_smaller or self._has_formed_any)
         try:
             results = self.run(candidate, self._shorten_timeouts(self._test, is_smaller), time_limit_s)
@@ -82,7 +83,8 @@ class FreshClusters:
         if is_hopeless and not has_formed:
             raise EnvironmentFailure(results.reason)
         self._has_formed_any |= has_formed
-        has_failed, rounds_s = self._target.find_in(results) is not None, measure_rounds(results.rounds or ())
+        has_failed = self._target.find_in(results) is not None
+        rounds_s = measure_rounds(results.rounds or ())
         is_conclusive = results.verdict is not Verdict.UNKNOWN
         return AttemptOutcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive)
 
@@ -139,7 +141,8 @@ class FreshClusters:
 
         The recovery timeout stays if the failure is one of recovery, since a shorter one would produce that failure.
         """
-        timeouts, remaining_s = test.timeouts, max(self._deadline_s - time.monotonic(), _MIN_TIMEOUT_S)
+        timeouts = test.timeouts
+        remaining_s = max(self._deadline_s - time.monotonic(), _MIN_TIMEOUT_S)
         if is_smaller:
             timeouts = timeouts._replace(
                 startup_timeout=min(timeouts.startup_timeout, max(remaining_s / 4, _MIN_TIMEOUT_S))
@@ -179,7 +182,8 @@ def summarize_measurements(target: Target, outcomes: Sequence[Results]) -> Measu
 
 def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> list[str]:
     """Return the limits of what the search has shown."""
-    notes, best = [], search.best
+    notes = []
+    best = search.best
     if not (workload := WORKLOADS.find(test.workload)).is_repeatable:
         cause = f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`"
         notes.append(f"{cause}; each cluster ran a single round")

@@ -51,7 +51,8 @@ def read_recording(test: Test, schedule: Schedule, run: Path | None, target: Tar
 def _find_leaders(events: Sequence[Event], began_ns: int, nodes: Sequence[Node]) -> dict[int, Node]:
     """Return the leader at the start of each fault: of two that claim to lead, the newer; if none does, the last."""
     leaders: dict[int, Node] = {}
-    leader, earlier_claims = None, list[Node]()
+    leader = None
+    earlier_claims = list[Node]()
     for fault in recorded_faults(events):
         claims = [node for node in fault.begun.leaders if node in nodes]
         if claims and (len(claims) == 1 or claims != earlier_claims):

@@ -92,7 +92,8 @@ class ScenarioSearch:
 
         A cluster that passes takes the whole time limit. If the candidate is reliable, there is room for one such.
         """
-        remaining_s, failing_s = self._budget_s - self._spent_s, self.estimate_wall_s(candidate)
+        remaining_s = self._budget_s - self._spent_s
+        failing_s = self.estimate_wall_s(candidate)
         passing_s = max(failing_s, time_limit_s + self._overhead_s)
         if candidate != self.reliable:
             return max(1, min(_MAX_MEASUREMENTS, int(remaining_s / passing_s)))
@@ -123,7 +124,8 @@ class ScenarioSearch:
 
     def _try_in_turn(self, candidates: Sequence[Candidate]) -> None:
         """Set `reliable` to the first candidate that is. One that fails only sometimes is amplified, once."""
-        queue, slow = deque((candidate, True) for candidate in dict.fromkeys(candidates)), []
+        queue = deque((candidate, True) for candidate in dict.fromkeys(candidates))
+        slow = []
         while queue:
             candidate, may_amplify = queue.popleft()
             if not (self._can_afford(candidate) and (outcome := self._try(candidate)).has_failed):
@@ -167,7 +169,8 @@ class ScenarioSearch:
             return AttemptOutcome(False, 0.0, 0.0, has_formed=False)
         if not self._can_afford(candidate):
             raise _OutOfTimeError
-        outcome, score = self._attempt(candidate, self.time_limit_s), self.scores[candidate]
+        outcome = self._attempt(candidate, self.time_limit_s)
+        score = self.scores[candidate]
         self._spent_s += outcome.wall_s
         if not outcome.has_formed:
             self.impossible_sizes |= {candidate.nodes} - self._formed_sizes
@@ -181,7 +184,8 @@ class ScenarioSearch:
 
     def _can_afford(self, candidate: Candidate, attempts: int = 1) -> bool:
         """Return whether the attempts would leave enough time to measure the best candidate. The first always does."""
-        best, reserve_s = self.best, 0.0
+        best = self.best
+        reserve_s = 0.0
         if best is not None:
             wall_s = self.estimate_wall_s(best)
             reserve_s = max(min(_MAX_MEASUREMENTS * wall_s, self._budget_s / 3), _MIN_MEASUREMENTS * wall_s)

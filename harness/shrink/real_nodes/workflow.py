@@ -47,7 +47,9 @@ def shrink_to_scenario(
 
     `test` is the recorded one, as the user has confirmed it. Ctrl-C ends the work, and the result so far is saved.
     """
-    began_s, began_cpu_s, target = time.monotonic(), time.process_time(), failure.target
+    began_s = time.monotonic()
+    began_cpu_s = time.process_time()
+    target = failure.target
     say(f"shrinking {target.signature} on {test.environment} nodes, for up to {wall_s:g} s")
 
     def say_with_time(text: str) -> None:
@@ -60,7 +62,8 @@ def shrink_to_scenario(
     with scratch_directory() as scratch:
         clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
         search = ScenarioSearch(_list_first_candidates(failure, test), attempt, began_s + wall_s - time.monotonic())
-        measured, is_interrupted = list[Results](), False
+        measured = list[Results]()
+        is_interrupted = False
         try:
             search.run()
             if search.best is not None:
@@ -82,11 +85,13 @@ def shrink_to_scenario(
         )
         if (best := search.best) is None:
             return summary, None
-        shrunk, run = replace(best.apply_to(test), time_limit_s=choose_time_limit(search)), create_directory(test)
+        shrunk = replace(best.apply_to(test), time_limit_s=choose_time_limit(search))
+        run = create_directory(test)
         _, path, results, _ = clusters.failed_runs[best]
         _copy_run(path, run.path)
     size = Size(len(best.faults), results.operations["total"], best.nodes, best.clients, round(best.seconds, 2))
-    signature, results = target.find_in(results), replace(results, command=replay_command(str(run.path), shrunk))
+    signature = target.find_in(results)
+    results = replace(results, command=replay_command(str(run.path), shrunk))
     assert signature is not None
     _save_keeping_time(run.results, results)
     shrunk_run = ShrunkRun(shrunk, run, results, signature)

@@ -118,7 +118,8 @@ class Etcd(InstalledSystem):
         return _ISOLATION_LEVELS[str(setting)]
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
-        clients, peers = f"http://{node.address}:{node.port}", _format_peer_url(node)
+        clients = f"http://{node.address}:{node.port}"
+        peers = _format_peer_url(node)
         cluster = ",".join(f"{peer.name}={_format_peer_url(peer)}" for peer in nodes)
         has_frequent_snapshots = self.tuning.get("snapshots") == "frequent"
         return [
@@ -227,7 +228,8 @@ class EtcdClient:
 
     def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
         """Write `new` if the key holds `old` (None: unwritten). Return the new register, or a `Mismatch`."""
-        unwritten, same = {"target": "VERSION", "version": 0}, {"target": "VALUE", "value": json.encode(old)}
+        unwritten = {"target": "VERSION", "version": 0}
+        same = {"target": "VALUE", "value": json.encode(old)}
         return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
 
     def transact(self, steps: values.Steps) -> values.Steps | bool:

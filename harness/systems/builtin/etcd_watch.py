@@ -52,7 +52,8 @@ class Stream:
         siblings = [select_directory(key)] * (options.siblings if slot == _SHARED_SLOT else 0)
         body = b"".join(json.encode({"create_request": request}) for request in (own, *siblings))
         body += b'{"progress_request": {}}' if options.progress == "asked" else b""
-        self._socket, self._buffer = socket.create_connection(address, timeout_s), bytearray()
+        self._socket = socket.create_connection(address, timeout_s)
+        self._buffer = bytearray()
         # With HTTP/1.0, the response is not cut into chunks.
         self._socket.sendall(b"POST /v3/watch HTTP/1.0\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
         self._socket.settimeout(_WAIT_S)

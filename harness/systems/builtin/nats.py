@@ -41,8 +41,10 @@ _DIRECT_READ_SHARE = 0.04
 better to give up early and try another.
 """
 _BUCKET = "registers"
-_STREAM, _SUBJECT_PREFIX = f"KV_{_BUCKET}", f"$KV.{_BUCKET}."
-_LOG_STREAM, _LOG_PREFIX = "logs", "logs."
+_STREAM = f"KV_{_BUCKET}"
+_SUBJECT_PREFIX = f"$KV.{_BUCKET}."
+_LOG_STREAM = "logs"
+_LOG_PREFIX = "logs."
 _LOG_CONFIG: Mapping[str, Any] = {"name": _LOG_STREAM, "subjects": [f"{_LOG_PREFIX}>"]}
 _BUCKET_CONFIG: Mapping[str, Any] = {
     "name": _STREAM,
@@ -55,7 +57,9 @@ _BUCKET_CONFIG: Mapping[str, Any] = {
 """The stream that `create_key_value` would create. That method cannot set `max_msgs`."""
 _MAX_POLLED_RECORDS = 16
 """Each takes a request, and a poll must end within the timeout of an operation."""
-_MAX_WATCHED_EVENTS, _WATCH_WAIT_S, _HEARTBEAT_S = 500, 0.02, 1
+_MAX_WATCHED_EVENTS = 500
+_WATCH_WAIT_S = 0.02
+_HEARTBEAT_S = 1
 _NO_MESSAGE_FOUND = 10037
 """JetStream's error code for a key that was never written. Others, such as "stream not found", have status 404 too."""
 _MAX_REPLICAS = 5
@@ -111,7 +115,8 @@ class Nats(InstalledSystem):
 
     def form(self, nodes: Sequence[NodeLocation]) -> None:
         """Create the one stream that the workload needs, so that faults that target the leader hit its leader."""
-        is_direct, has_logs = self.tuning["reads"] == "direct", bool({"poll", "put"} & {*self.workload_calls})
+        is_direct = self.tuning["reads"] == "direct"
+        has_logs = bool({"poll", "put"} & {*self.workload_calls})
         limits = _SMALL_BLOCKS if self.tuning.get("blocks") == "small" else {}
         asyncio.run(_create_stream(nodes, choose_socket_timeout_s(self), limits, direct=is_direct, has_logs=has_logs))
 
@@ -132,7 +137,8 @@ class Nats(InstalledSystem):
         return str(json.decode(greeting.removeprefix(b"INFO"))["version"])
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NatsClient:
-        is_direct, padding = self.tuning["reads"] == "direct", int(self.tuning.get("padding", 0))
+        is_direct = self.tuning["reads"] == "direct"
+        padding = int(self.tuning.get("padding", 0))
         return NatsClient(node, direct=is_direct, timeout_s=choose_socket_timeout_s(self), padding=padding)
 
 
@@ -227,7 +233,8 @@ class NatsClient:
 
     async def scan(self, key: object) -> dict[str, object]:
         """Read each name's last message. That is not atomic, so also read what was published in the meantime."""
-        jetstream, prefix = await self._open(), f"{_LOG_PREFIX}{key}."
+        jetstream = await self._open()
+        prefix = f"{_LOG_PREFIX}{key}."
         state = (await jetstream.stream_info(_LOG_STREAM, f"{prefix}*")).state
         reads = (self._get_message(_LOG_STREAM, subject) for subject in state.subjects or ())
         messages = [message for message in await asyncio.gather(*reads) if message is not None]
@@ -244,7 +251,8 @@ class NatsClient:
     async def watch(self, key: object, slot: int, after: int | None) -> dict[str, object]:
         from nats.js.api import ConsumerConfig, DeliverPolicy
 
-        jetstream, prefix = await self._open(), f"{_LOG_PREFIX}{key}."
+        jetstream = await self._open()
+        prefix = f"{_LOG_PREFIX}{key}."
         if self._connection is None or self._connection.is_closed:  # its subscriptions would just stay silent
             raise ConnectionResetError("the connection is closed")
         if after is not None:
@@ -254,7 +262,8 @@ class NatsClient:
             self._streams[slot] = await jetstream.subscribe(
                 f"{prefix}*", stream=_LOG_STREAM, config=config, ordered_consumer=True, idle_heartbeat=_HEARTBEAT_S
             )
-        stream, events = self._streams[slot], list[object]()
+        stream = self._streams[slot]
+        events = list[object]()
         if not stream.pending_msgs:
             await asyncio.sleep(_WATCH_WAIT_S)
         for _ in range(min(stream.pending_msgs, _MAX_WATCHED_EVENTS)):

@@ -253,7 +253,8 @@ class Session:
         Return the rows among them. Raises `PostgresError` for an error reply, or `ConnectionResetError`.
         """
         self._socket.sendall(kind + struct.pack(">I", len(body) + 4) + body)
-        rows, error = [], None
+        rows = []
+        error = None
         while True:
             header = self._replies.read(5)
             if len(header) < 5:
@@ -275,7 +276,8 @@ class Session:
 
 def _parse_row(row: bytes) -> list[bytes]:
     """Return the columns of a row, none of which may be null."""
-    columns, position = [], 2
+    columns = []
+    position = 2
     while position < len(row):
         (length,) = struct.unpack_from(">I", row, position)
         columns.append(row[position + 4 : position + 4 + length])

@@ -168,7 +168,8 @@ class Raft(System, HasCaveats):
         return "Leases and clock faults do not go together: even correct nodes may serve stale reads. Try reads=quorum."
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:
-        member, address = node.member or node.name, f"{node.address}:{node.port}"
+        member = node.member or node.name
+        address = f"{node.address}:{node.port}"
         peers = [f"{peer.name}={peer.address}:{peer.port}" for peer in nodes if peer != node]
         founders = ",".join(sorted(peer.name for peer in nodes))
         return [
@@ -298,14 +299,16 @@ class RaftClient(Client):
 
     async def write(self, key: object, value: object) -> Versioned:
         """Write the value under this client's session, and return it with its new version."""
-        session, sequence = self._session, self._advance_sequence()
+        session = self._session
+        sequence = self._advance_sequence()
         request = _Request(op="write", key=str(key), value=value, session=session, sequence=sequence)
         reply = await self.request(request)
         return Versioned(value, reply.version)
 
     async def cas(self, key: object, old: object, new: object) -> Versioned | Mismatch:
         """Write `new` if the key holds `old`. Return it with its version, or a `Mismatch` with the actual value."""
-        session, sequence = self._session, self._advance_sequence()
+        session = self._session
+        sequence = self._advance_sequence()
         request = _Request(op="cas", key=str(key), old=old, new=new, session=session, sequence=sequence)
         reply = await self.request(request)
         return Versioned(new, reply.version) if reply.ok else Mismatch(reply.value, reply.version)
@@ -355,7 +358,10 @@ class RaftClient(Client):
         deadline_ns = environment.now_ns() + int(self._timeout_s * 1e9)
         # A read gives its node the whole timeout, because a partitioned node is where a stale reply would come from.
         attempt_timeout_s = self._timeout_s if request.op == "read" else self._timeout_s * _TIMEOUT_SHARE_PER_NODE
-        target, uncertain, problem, hops = self._node, False, "no leader", 0
+        target = self._node
+        uncertain = False
+        problem = "no leader"
+        hops = 0
         while (remaining_s := (deadline_ns - environment.now_ns()) / 1e9) > 0 and (uncertain or hops < _MAX_HOPS):
             hops += 1
             if hops % _HOPS_BETWEEN_PAUSES == 0:
@@ -364,16 +370,20 @@ class RaftClient(Client):
             try:
                 reply = await self._attempt(target, request, min(remaining_s, attempt_timeout_s))
             except ConnectFailed:
-                problem, target = "unreachable", self._next_node(target)
+                problem = "unreachable"
+                target = self._next_node(target)
                 # A refusal is immediate: without a pause, followers that still name a dead leader are asked in a loop.
                 await environment.sleep(min(remaining_s, _RETRY_DELAY_S))
                 continue
             except CallFailed as failure:
-                problem, target, uncertain = str(failure), self._next_node(target), True
+                problem = str(failure)
+                target = self._next_node(target)
+                uncertain = True
                 continue
             if reply.ok or (reply.error == "mismatch" and request.op in ("cas", "transaction")):
                 return reply
-            problem, uncertain = reply.error or "error", uncertain or not reply.definite
+            problem = reply.error or "error"
+            uncertain = uncertain or not reply.definite
             leader = None if reply.leader is None else member_node(reply.leader)
             if leader in environment.nodes and leader != target:
                 target = leader

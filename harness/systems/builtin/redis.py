@@ -167,7 +167,8 @@ class RedisClient:
             return self._local
         address = details[0].decode(), details[1]
         if self._remote_primary is None or self._remote_primary.address != address:
-            former, self._remote_primary = self._remote_primary, RedisConnection(*address, self._timeout_s)
+            former = self._remote_primary
+            self._remote_primary = RedisConnection(*address, self._timeout_s)
             if former is not None:
                 former.close()
         return self._remote_primary
@@ -221,7 +222,8 @@ class RedisConnection:
         line = self._replies.readline()
         if not line.endswith(b"\r\n"):
             raise ConnectionResetError("connection closed")
-        kind, text = line[:1], line[1:].strip()
+        kind = line[:1]
+        text = line[1:].strip()
         if kind == b"-":
             raise RedisError(text.decode())
         if kind == b"*":

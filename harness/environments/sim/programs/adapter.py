@@ -94,7 +94,8 @@ class _CallWriter(pickle.Pickler):
 
 def _prepare_launch(host: Host, system: System) -> Launch:
     """Return how to start the process, with the harness's working directory and search path."""
-    launcher, search_path = host.simulation.launcher, [os.path.abspath(place) for place in sys.path]
+    launcher = host.simulation.launcher
+    search_path = [os.path.abspath(place) for place in sys.path]
     arguments = ["-c", f"from {adapter_main.__name__} import main; main()", *search_path]
     # The harness may have been imported from a directory that a new interpreter would not search.
     variables = {"PYTHONPATH": ":".join([str(Path(__file__).parents[5]), os.environ.get("PYTHONPATH", "")])}
@@ -110,7 +111,9 @@ class RemoteClient:
     """Implements `clients.base.Client` with a client in the adapter's process."""
 
     def __init__(self, process: AdapterProcess, number: int, create: Callable[[], object]) -> None:
-        self._process, self._number, self._create = process, number, create
+        self._process = process
+        self._number = number
+        self._create = create
         self._is_created = False
 
     async def open(self) -> None:

@@ -153,7 +153,8 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     async def serve(self) -> None:
         """Answer calls concurrently, until the harness kills this process."""
-        loop, harness = asyncio.get_running_loop(), self._harness
+        loop = asyncio.get_running_loop()
+        harness = self._harness
 
         async def answer(number: int, call: bytes) -> None:
             try:

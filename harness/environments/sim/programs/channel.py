@@ -74,7 +74,8 @@ class Channel:
 
     def receive(self, timeout_s: float | None = None) -> Any:  # noqa: ANN401 - see `protocol`
         """Return the next message, or `SUSPENDED`. Raises EOFError if the process has ended, and `EscapeError`."""
-        watchdog, own_descriptor = Watchdog(timeout_s, self.handler.is_real), self._connection.fileno()
+        watchdog = Watchdog(timeout_s, self.handler.is_real)
+        own_descriptor = self._connection.fileno()
         while True:
             ready = dict(self._poll.poll(CHECK_PERIOD_S * 1000))
             if own_descriptor in ready:
@@ -122,7 +123,8 @@ class Channel:
             if call is not None:
                 call.return_error(errno.EPERM)
             time.sleep(_TRACEBACK_POLL_MS / 1000)
-            previous, text = text, os.pread(self._files.traceback, _MAX_TRACEBACK_BYTES, 0)
+            previous = text
+            text = os.pread(self._files.traceback, _MAX_TRACEBACK_BYTES, 0)
             if text and text == previous:
                 break
             call = self._listener.receive_next() if self._listener.fileno() in dict(self._poll.poll(0)) else None
@@ -141,7 +143,8 @@ class Watchdog:
     """
 
     def __init__(self, timeout_s: float | None, is_real: bool) -> None:
-        self._timeout_s, self._is_real = timeout_s, is_real
+        self._timeout_s = timeout_s
+        self._is_real = is_real
         self._began_s = self._checked_s = time.monotonic()
         self._previous: tuple[int, float] | None = None
         self._used_s = 0.0

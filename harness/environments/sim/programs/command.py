@@ -34,7 +34,8 @@ def parse_command(command: Sequence[str], variables: Mapping[str, str], director
 
     The command may be a script with a `#!` line, such as `uvicorn`, and may be wrapped in `env` or a plain `sh -c`.
     """
-    words, all_variables = list(command), dict(variables)
+    words = list(command)
+    all_variables = dict(variables)
     for _ in range(_MAX_WRAPPERS):
         while words and re.match(r"\w+=", words[0]):
             name, _, all_variables[name] = words.pop(0).partition("=")

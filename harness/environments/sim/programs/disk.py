@@ -28,7 +28,8 @@ from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
 from splitbrain.harness.environments.settings import DiskSetting
 from splitbrain.harness.environments.sim.loop import Loop
 
-_SYNC_NS, _SYNC_JITTER_NS = 200_000, 400_000
+_SYNC_NS = 200_000
+_SYNC_JITTER_NS = 400_000
 _WRITE_BACK_PERIOD_NS: Final = 1_000_000_000
 
 FileId = tuple[int, int, int]
@@ -138,7 +139,8 @@ class HostDisk:
 
     def lose_power(self, spared: Collection[str]) -> None:
         """Lose what is not durable, except in the `spared` files. The host's processes must have ended."""
-        mirror, self.mirror = self.mirror, None
+        mirror = self.mirror
+        self.mirror = None
         assert mirror is not None, "disk faults need `begin_tracking`"
         losses: Mapping[str, object] = mirror.lose_power(
             self.setting.torn, self.setting.posix is True, self._random, spared
@@ -191,7 +193,8 @@ class DiskMirror:
         self, directory: Path, storage: Path, clock: Callable[[], float], list_open_flags: Callable[[FileId], list[int]]
     ) -> None:
         self.change_count = 0
-        self._directory, self._storage = directory, storage
+        self._directory = directory
+        self._storage = storage
         self._list_open_flags = list_open_flags
         storage.mkdir()
         store = BackingStore(os.open(storage, os.O_RDONLY | os.O_DIRECTORY))
@@ -201,7 +204,8 @@ class DiskMirror:
         self._paths: dict[Inode, bytes] = {}
         self._synchronous: dict[Inode, None] = {}
         """The files that are open with O_SYNC. All writes to them count as synced, through whichever descriptor."""
-        self._names_may_differ, self._is_creating = True, False
+        self._names_may_differ = True
+        self._is_creating = False
         self._pending_synchronous_path: str | None = None
         self.sync_all()
         self.change_count = 0
@@ -308,8 +312,11 @@ class DiskMirror:
                 self._disk.close(file)
 
     def _update_names(self) -> None:
-        known, old_entries = self._inodes, self._entries
-        self._inodes, self._entries, self._paths = {}, {}, {}
+        known = self._inodes
+        old_entries = self._entries
+        self._inodes = {}
+        self._entries = {}
+        self._paths = {}
         if (root_id := identify(self._directory)) is not None:
             self._inodes[root_id] = self._disk.root
             self._scan(self._disk.root, bytes(self._directory), known)
@@ -337,7 +344,9 @@ class DiskMirror:
 
     def _add_entry(self, entry: _Entry, added: dict[_Entry, Inode], removed: dict[_Entry, Inode]) -> None:
         """Apply the rename, link or creation that has added a name, and drop the differences that it explains."""
-        inode, directory, name = added.pop(entry), _as_directory(entry[0]), entry[1]
+        inode = added.pop(entry)
+        directory = _as_directory(entry[0])
+        name = entry[1]
         replaced = removed.pop(entry, None)
         if (source := next((other for other, moved in removed.items() if moved is inode), None)) is not None:
             del removed[source]

@@ -62,7 +62,8 @@ _SUBNET: Final = "192.0.2"
 _CLIENTS_ADDRESS: Final = f"{_SUBNET}.254"
 _SCRATCH_PREFIX = "splitbrain-sim-"
 _TRAFFIC_SAMPLE_S: Final = 0.25
-_UPGRADE_TIMEOUT_S, _SHUTDOWN_POLL_S = 30.0, 0.01
+_UPGRADE_TIMEOUT_S = 30.0
+_SHUTDOWN_POLL_S = 0.01
 _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
 
 _PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
@@ -87,7 +88,9 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         has_disk_faults: bool,
     ) -> None:
         super().__init__(nodes, say, seed)
-        self._system, self._system_name, self._keywords = system, system_name, keywords
+        self._system = system
+        self._system_name = system_name
+        self._keywords = keywords
         self._has_disk_faults = has_disk_faults
         self._nodes: dict[Node, ProgramNode] = {}
         self._opened_files = OpenedFiles()
@@ -162,7 +165,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         for index, host in enumerate(hosts):
             self._resources.callback(host.close)
             if host.name != CLIENTS:
-                address, port = addresses[host.name], self._system.port
+                address = addresses[host.name]
+                port = self._system.port
                 location = NodeLocation(host.name, address, port, format_directory(index), sys.executable)
                 self._nodes[host.name] = ProgramNode(host, index, location)
                 self._searches[host.name] = search = StrayData(host.directory, list)
@@ -229,14 +233,17 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
     async def _control_node(self, number: int, *request: Any) -> None:  # noqa: ANN401
         """Carry out `NodeLocation.stop` or the like for a custom fault, and send it the outcome."""
         try:
-            result, error = await self._control(*request), None
+            result = await self._control(*request)
+            error = None
         except EnvironmentFailure as failure:
-            result, error = None, str(failure)
+            result = None
+            error = str(failure)
         await self._call_own(AdapterSide.complete_request, number, result, error)
 
     async def _describe(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
         """Return the result of a method that has no timeout of its own, since it is not meant to wait."""
-        future, timeout_s = self._adapter.begin_call(method, self, *arguments), self._system.startup_timeout_s
+        future = self._adapter.begin_call(method, self, *arguments)
+        timeout_s = self._system.startup_timeout_s
 
         def require_answer() -> None:
             if not future.done():
@@ -272,7 +279,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         shutil.copyfile(directory / CrashData(directory).compress(number), target)
 
     async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
-        was_running, deadline_ns = bool(self._nodes[node].programs), self.now_ns() + int(timeout_s * 1e9)
+        was_running = bool(self._nodes[node].programs)
+        deadline_ns = self.now_ns() + int(timeout_s * 1e9)
         self._nodes[node].terminate()
         while self._nodes[node].programs and self.now_ns() < deadline_ns:
             await self.sleep(_SHUTDOWN_POLL_S)
@@ -391,7 +399,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         return self._add_network_evidence(node, self._nodes[node].observe())
 
     async def find_port_use(self, node: Node) -> PortUse:
-        location, addresses = self.location(node), self._transport.list_listening_addresses(node)
+        location = self.location(node)
+        addresses = self._transport.list_listening_addresses(node)
         if {(location.address, location.port), ("0.0.0.0", location.port)} & {*addresses}:
             return PortUse((Listener(name="a simulated program"),))
         return PortUse(elsewhere=tuple(f"{host}:{port}" for host, port in addresses))
@@ -418,7 +427,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
         return [link for link, time_ns in self._transport.last_sent_ns.items() if time_ns >= since_ns]
 
     def follow_logs(self, patterns: Collection[str], notify: Callable[[Node, str, str], None]) -> None:
-        self._log_patterns, self._notify_log = patterns, notify
+        self._log_patterns = patterns
+        self._notify_log = notify
 
     def _handle_line(self, host: Node, line: PrintedLine) -> None:
         self._recorder.note_line(host, line.text)

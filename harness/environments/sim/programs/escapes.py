@@ -69,7 +69,8 @@ class OpenedFiles:
         self.paths.add(path)
         if node is None:
             return
-        readers, writers = self._readers.setdefault(path, {}), self._writers.setdefault(path, {})
+        readers = self._readers.setdefault(path, {})
+        writers = self._writers.setdefault(path, {})
         if flags & os.O_ACCMODE != os.O_WRONLY:
             readers[node] = None
         if flags & os.O_ACCMODE != os.O_RDONLY:

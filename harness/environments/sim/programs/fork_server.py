@@ -40,7 +40,8 @@ sys.path.pop()
 serve()
 """
 _START_TIMEOUT_S: Final = 120.0
-_NO_RANDOM_ADDRESSES, _QUERY_PERSONALITY = 0x40000, 0xFFFFFFFF
+_NO_RANDOM_ADDRESSES = 0x40000
+_QUERY_PERSONALITY = 0xFFFFFFFF
 _MAX_HASH_SEED_BYTES: Final = 64
 _MAX_ERROR_BYTES: Final = 1 << 16
 
@@ -109,7 +110,8 @@ class ForkServer:
         self._is_ready = False
         """False during a request, and after an interrupted one, whose late reply would answer the wrong request."""
         self._child_count = 0
-        self._machine, entropy = _ServerMachine(), _GuardedRandom(0)
+        self._machine = _ServerMachine()
+        entropy = _GuardedRandom(0)
         entropy.machine = self._machine
         self._handler = CallHandler(self._machine, entropy)
         self._requests, their_requests = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -213,7 +215,8 @@ class ForkServer:
 
     def _request(self, pid: int | None, handler: CallHandler) -> Any:  # noqa: ANN401
         """Ask for a fork, or for a child's status. A new child may make system calls before the server replies."""
-        self._is_ready, self._channel.handler = False, handler
+        self._is_ready = False
+        self._channel.handler = handler
         self._channel.send(pid)
         try:
             reply = self._channel.receive()
@@ -272,7 +275,8 @@ def create_environ_file(variables: Mapping[str, str]) -> int:
 
 def _start_with_preloads(interpreter: Interpreter, trusted: Iterable[str], preloads: Iterable[str]) -> ForkServer:
     """Return a server that has imported the `trusted` modules, and the packages of `preloads` that allow it."""
-    modules, may_compile = {**dict.fromkeys(trusted, True), **dict.fromkeys(preloads, False)}, True
+    modules = {**dict.fromkeys(trusted, True), **dict.fromkeys(preloads, False)}
+    may_compile = True
     while True:
         server = ForkServer(interpreter)
         try:

@@ -98,14 +98,16 @@ class HostClock:
 
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
-        self._wall, self._monotonic = Skew(), Skew()
+        self._wall = Skew()
+        self._monotonic = Skew()
         self.started_ns, self.was_read = 0, False
         """When a program was last started, and whether any has read a clock after its start-up."""
         self._evidence = ClockShift()
 
     def set(self, setting: ClockSetting) -> None:
         """Skew the clocks from now on. The monotonic clock continues from where it is."""
-        now_ns, drift = self._loop.now_ns, round((setting.rate - 1) * DRIFT_UNIT)
+        now_ns = self._loop.now_ns
+        drift = round((setting.rate - 1) * DRIFT_UNIT)
         self._wall = Skew(now_ns, round(setting.offset_ms * 1e6), drift, round(setting.strobe_ms * 1e6))
         self._monotonic = Skew(now_ns, self._monotonic.show(now_ns) - now_ns, drift)
         self._evidence = ClockShift()
@@ -128,11 +130,14 @@ class HostClock:
 
     def count_reads(self, wall_reads: int, monotonic_reads: int) -> None:
         """Note that a program has just read the clocks. Under a strobe, a wrong reading is kept as evidence."""
-        old, now_ns = self._evidence, self._loop.now_ns
+        old = self._evidence
+        now_ns = self._loop.now_ns
         self.was_read |= now_ns > self.started_ns + STARTUP_S * 1e9
-        off_ns, time_ns = self._wall.show(now_ns) - now_ns, now_ns
+        off_ns = self._wall.show(now_ns) - now_ns
+        time_ns = now_ns
         if self._wall.strobe_ns and not off_ns and old.time_ns is not None:
-            off_ns, time_ns = old.off_ns or 0, old.time_ns
+            off_ns = old.off_ns or 0
+            time_ns = old.time_ns
         self._evidence = ClockShift(
             off_ns, 0, None, time_ns, old.wall_reads + wall_reads, old.monotonic_reads + monotonic_reads
         )

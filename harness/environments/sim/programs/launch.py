@@ -75,7 +75,8 @@ class Launcher:
     """Starts the processes of one run. `directories` are the real ones of the hosts, in the order of `addresses`."""
 
     def __init__(self, directories: Sequence[Path], addresses: Mapping[Node, str]) -> None:
-        self.lease, self.cpu = ServerLease(), SharedCpu()
+        self.lease = ServerLease()
+        self.cpu = SharedCpu()
         self._directories = directories
         self._addresses = dict(addresses)
         self._descriptors = [os.open(directory, os.O_RDONLY | os.O_DIRECTORY) for directory in directories]
@@ -116,7 +117,8 @@ class Launcher:
                 *find_search_path(interpreter),
             ]
             self._preloads[key] = find_preloads(list(map(self.to_real_path, command.arguments)), directory, places)
-        server, shown = self.lease.get(interpreter, self._preloads[key]), format_directory(index)
+        server = self.lease.get(interpreter, self._preloads[key])
+        shown = format_directory(index)
         return Launch(server, command.arguments, {"TMPDIR": f"{shown}/tmp", **command.variables}, shown, local_path)
 
     def start(self, launch: Launch, host: Node, pid: int, seed: int, log: int, handler: CallHandler) -> Channel:
@@ -165,7 +167,8 @@ class SharedCpu:
         """Have the process take its next step on the CPU of this thread."""
         self._step_count += 1
         if self._cpu is None and self._step_count > _FREE_STEPS:
-            self._cpu, self._step_count = libc.call("sched_getcpu"), 0
+            self._cpu = libc.call("sched_getcpu")
+            self._step_count = 0
             self._pinned_pids = {0}
             _set_affinity(0, {self._cpu})
         elif self._step_count > _PINNED_STEPS:
@@ -177,7 +180,8 @@ class SharedCpu:
     def release(self) -> None:
         """Let this thread, and any process that it starts, use all its CPUs again."""
         if self._cpu is not None:
-            self._cpu, self._step_count = None, 0
+            self._cpu = None
+            self._step_count = 0
             _set_affinity(0, self._allowed)
 
 
@@ -208,7 +212,8 @@ def find_installed_imports(sources: Iterable[tuple[Path, str]], search_path: Seq
 
     Each file comes with the name of its package.
     """
-    pending, names = dict(sources), dict[str, None]()
+    pending = dict(sources)
+    names = dict[str, None]()
     scanned: set[Path] = set()
     while pending and len(scanned) < _MAX_SCANNED_FILES:
         path = next(iter(pending))

@@ -40,7 +40,8 @@ class ProgramNode:
         self.is_upgraded = False
         self.exits: list[ProcessExit] = []
         self._index = index
-        self._launcher, self._loop = host.simulation.launcher, host.simulation.loop
+        self._launcher = host.simulation.launcher
+        self._loop = host.simulation.loop
         self._recorder = host.simulation.recorder
         self._is_stopping = False
 
@@ -92,7 +93,8 @@ class ProgramNode:
 
     def start(self, commands: Commands, variables: Mapping[str, str]) -> None:
         """Start the programs that are not running."""
-        self.roles, self._is_stopping = [role for role in commands if role != NO_ROLE], False
+        self.roles = [role for role in commands if role != NO_ROLE]
+        self._is_stopping = False
         for role, command in commands.items():
             if role not in self.programs:
                 if (launch := self._prepare(command, variables)) is None:
@@ -109,7 +111,8 @@ class ProgramNode:
         self._recorder.note_stop(self.host.name, role, describe_status(status))
         if self._is_stopping and status == -signal.SIGKILL:
             return
-        output, now_ns = self.host.output, self._loop.now_ns
+        output = self.host.output
+        now_ns = self._loop.now_ns
         size = min(max(0, output.size - start), MAX_OUTPUT_BYTES)
         text = os.pread(output.descriptor, size, output.size - size).decode(errors="replace")
         silent_s = (now_ns - output.lines[-1].time) / 1e9 if output.lines else 0

@@ -38,7 +38,8 @@ def read_printed_lines(path: Path) -> list[PrintedLine]:
         records = untrusted.read(path, max_bytes=_MAX_FILE_BYTES).rsplit(b"\n", _MAX_LINES)[-_MAX_LINES:]
     except BadRecord:
         return []
-    lines, decoder = [], msgspec.json.Decoder(PrintedLine)
+    lines = []
+    decoder = msgspec.json.Decoder(PrintedLine)
     for record in records:
         with suppress(BadRecord):
             line = untrusted.decode_with(path, record, decoder)

@@ -37,11 +37,16 @@ class Program:
         self, host: Host, launch: Launch, on_exit: Callable[[Program, int], None], disks: Sequence[HostDisk] = ()
     ) -> None:
         self.pid = host.allocate_pid()
-        self.is_running, self.is_paused = True, False
+        self.is_running = True
+        self.is_paused = False
         self.on_message: Callable[[bytes], None] = lambda data: None
         """Called with what the program sends on its socket to the harness."""
-        self._host, self._simulation, self._loop = host, host.simulation, host.simulation.loop
-        self._server, self._on_exit, self._disks = launch.server, on_exit, disks or [host.disk]
+        self._host = host
+        self._simulation = host.simulation
+        self._loop = host.simulation.loop
+        self._server = launch.server
+        self._on_exit = on_exit
+        self._disks = disks or [host.disk]
         self._random = Random(f"{self._simulation.seed}/program/{host.name}/{self.pid}")
         self._inputs: list[tuple[object, ...]] = []
         self._step_ns: int | None = None
@@ -50,7 +55,8 @@ class Program:
         """Whether a step is unfinished, for example because C code waits for a sync. All threads stand still."""
         self._continuation: tuple[int, Callable[[], None]] | None = None
         """When to resume that step, and how, once that is known."""
-        seed, is_real = self._random.getrandbits(62), launch.executable is not None
+        seed = self._random.getrandbits(62)
+        is_real = launch.executable is not None
         handler = CallHandler(self, Random(seed), is_real)
         self._channel = self._simulation.launcher.start(
             launch, host.name, self.pid, seed, host.output.descriptor, handler
@@ -114,7 +120,8 @@ class Program:
         if not self.is_running or self.is_paused:
             return
         if not self._is_suspended:
-            inputs, self._inputs = self._inputs, []
+            inputs = self._inputs
+            self._inputs = []
             self._simulation.recorder.note_inputs(self.node, inputs)
             self._simulation.launcher.cpu.before_step(self._channel.pid)
             self._channel.send((*self._host.clock.read_ns(), inputs))
@@ -124,11 +131,13 @@ class Program:
             if time_ns < due_ns:
                 self._schedule_step(due_ns - time_ns)
             else:
-                self._is_suspended, self._continuation = False, None
+                self._is_suspended = False
+                self._continuation = None
                 action()
 
     def _continue_at(self, time_ns: int, action: Callable[[], None]) -> None:
-        self._is_suspended, self._continuation = True, (time_ns, action)
+        self._is_suspended = True
+        self._continuation = (time_ns, action)
         self._schedule_step(time_ns - self._loop.now_ns)
 
     def _finish_step(self, *timeout_s: float) -> None:

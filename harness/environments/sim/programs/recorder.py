@@ -32,7 +32,9 @@ _CONTROL_SEGMENTS: Final = {"syn": "connection attempt", "refusal": "connection 
 MAX_DECODED_BYTES: Final = 1 << 16
 _MAX_LENGTH: Final = 240
 _MAX_WORDS_LENGTH: Final = 60
-_MAX_ITEMS, _MAX_DEPTH, _MAX_HEX_BYTES = 12, 6, 8
+_MAX_ITEMS = 12
+_MAX_DEPTH = 6
+_MAX_HEX_BYTES = 8
 _LENGTH_SIZES: Final = (4, 8, 2)
 _HTTP: Final = r"(?s)((?:[A-Z]+ \S+ HTTP/1\.[01]|HTTP/1\.[01] \d{3})[^\r\n]*).*?\r\n\r\n(.*)"
 _PICKLE_START: Final = rb"\x80[\x02-\x05]"
@@ -48,7 +50,9 @@ class _Draft:
     """A message to which the present step may still add, as when it sends the header and the body separately."""
 
     def __init__(self, message: Message) -> None:
-        self.message, self.data, self.size = message, bytearray(), 0
+        self.message = message
+        self.data = bytearray()
+        self.size = 0
 
 
 class Recorder:
@@ -218,7 +222,8 @@ def _split_frames(data: bytes) -> list[bytes]:
     """Return the frames if the data consists of frames that begin with their length, and otherwise the data."""
     for size in _LENGTH_SIZES:
         for is_big_endian in (True, False):
-            frames, start = [], 0
+            frames = []
+            start = 0
             while length := int.from_bytes(data[start : start + size], "big" if is_big_endian else "little"):
                 frames.append(data[start + size : start + size + length])
                 start += size + length

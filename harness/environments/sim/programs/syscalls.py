@@ -26,11 +26,27 @@ from splitbrain.harness.agent.launcher.seccomp import (
 from splitbrain.harness.environments.sim.programs.escapes import EscapeError
 from splitbrain.harness.environments.sim.programs.virtual_kernel.protocol import FIRST_VIRTUAL_FD
 
-_POLL, _CLONE, _FUTEX, _GETRANDOM, _PWRITEV2 = 7, 56, 202, 318, 328
-_OPEN, _CREAT, _OPENAT, _TRUNCATE, _FTRUNCATE = 2, 85, 257, 76, 77
-_MSYNC, _FSYNC, _FDATASYNC, _SYNC, _SYNCFS = 26, 74, 75, 162, 306
-_GETTIMEOFDAY, _TIME, _CLOCK_GETTIME = 96, 201, 228
-_SOCKET, _SOCKETPAIR, _IO_URING_SETUP = 41, 53, 425
+_POLL = 7
+_CLONE = 56
+_FUTEX = 202
+_GETRANDOM = 318
+_PWRITEV2 = 328
+_OPEN = 2
+_CREAT = 85
+_OPENAT = 257
+_TRUNCATE = 76
+_FTRUNCATE = 77
+_MSYNC = 26
+_FSYNC = 74
+_FDATASYNC = 75
+_SYNC = 162
+_SYNCFS = 306
+_GETTIMEOFDAY = 96
+_TIME = 201
+_CLOCK_GETTIME = 228
+_SOCKET = 41
+_SOCKETPAIR = 53
+_IO_URING_SETUP = 425
 
 _NAME_CHANGES: Final = (82, 83, 84, 86, 87, 88, 258, 263, 264, 265, 266, 316)
 """rename, mkdir, rmdir, link, unlink and symlink, with their variants."""
@@ -39,7 +55,9 @@ _TRANSFERS: Final = (0, 1, 19, 20, 40, 42, 43, 44, 45, 46, 47, 288, 299, 307)
 _UNAVAILABLE: Final = (435, 437)
 """clone3 and openat2, whose flags a filter cannot see. The C library falls back on the older calls."""
 
-_OPENS_SOCKET, _STARTS_PROGRAM, _WAITS = "opens a socket", "starts another program", "waits for an event"
+_OPENS_SOCKET = "opens a socket"
+_STARTS_PROGRAM = "starts another program"
+_WAITS = "waits for an event"
 _REFUSED: Final[Mapping[int, str]] = {
     **dict.fromkeys((_SOCKET, _SOCKETPAIR), _OPENS_SOCKET),
     **dict.fromkeys((58, 59, 322), _STARTS_PROGRAM),  # vfork, execve, execveat
@@ -53,15 +71,21 @@ _FOREIGN_SOCKET_CALLS: Final = (
     *(SystemCall(Abi.X86_64, 0x40000000 | number) for number in (_SOCKET, _IO_URING_SETUP)),  # x32
 )
 
-_CLONE_VM, _CLONE_THREAD = 0x100, 0x10000
-_FUTEX_COMMAND_MASK, _FUTEX_WAITS = 0x7F, (0, 9)
-_MS_SYNC, _RWF_DSYNC, _RWF_SYNC = 4, 2, 4
+_CLONE_VM = 0x100
+_CLONE_THREAD = 0x10000
+_FUTEX_COMMAND_MASK = 0x7F
+_FUTEX_WAITS = (0, 9)
+_MS_SYNC = 4
+_RWF_DSYNC = 2
+_RWF_SYNC = 4
 _AT_FDCWD: Final = -100
 _WALL_CLOCKS: Final = (0, 5, 11)
 _RANDOM_DEVICES: Final = ("/dev/random", "/dev/urandom")
 _RANDOM_DEVICE_BYTES: Final = 1 << 20
-_PAGE_BYTES, _MAX_PATH_BYTES = 4096, 4096
-_TWO_LONGS, _LONG = struct.Struct("=qq"), struct.Struct("=q")
+_PAGE_BYTES = 4096
+_MAX_PATH_BYTES = 4096
+_TWO_LONGS = struct.Struct("=qq")
+_LONG = struct.Struct("=q")
 
 
 class Machine(Protocol):
@@ -125,7 +149,8 @@ class CallHandler:
             return False
 
     def _dispatch(self, call: Notification) -> bool:
-        number, arguments = call.call.number, call.arguments
+        number = call.call.number
+        arguments = call.arguments
         if call.call in _FOREIGN_SOCKET_CALLS or number in (_SOCKET, _IO_URING_SETUP):
             raise EscapeError(f"C code {_REFUSED.get(number, _OPENS_SOCKET)}")
         if self.is_real:
@@ -149,7 +174,8 @@ class CallHandler:
 
     def _inspect(self, call: Notification) -> None:
         """Note a call that the real kernel is going to carry out, or raise `EscapeError` if it must not."""
-        number, (first, second, *_) = call.call.number, call.arguments
+        number = call.call.number
+        (first, second, *_) = call.arguments
         if number in _NAME_CHANGES:
             self._machine.before_name_change()
         elif number == _TRUNCATE:
@@ -183,7 +209,8 @@ class CallHandler:
             os.close(descriptor)
 
     def _sync(self, call: Notification) -> bool:
-        number, target = call.call.number, call.arguments[0]
+        number = call.call.number
+        target = call.arguments[0]
         path: str | None = None
         if number == _MSYNC:
             path = _find_mapped_file(call.thread, target)
@@ -196,7 +223,8 @@ class CallHandler:
         return self._machine.begin_sync(path, number != _FSYNC, call.return_error)  # an error of 0 is success
 
     def _read_clock(self, call: Notification) -> None:
-        number, (first, second, *_) = call.call.number, call.arguments
+        number = call.call.number
+        (first, second, *_) = call.arguments
         seconds, nanoseconds = divmod(
             self._machine.read_clock_ns(is_wall=number != _CLOCK_GETTIME or first & 0xFFFFFFFF in _WALL_CLOCKS), 10**9
         )

@@ -23,9 +23,12 @@ from splitbrain.harness.environments.sim.recording import CLIENTS
 Address = tuple[str, int]
 _Kind = Literal["syn", "syn-ack", "refusal", "data", "fin", "reset"]
 
-_LATENCY_NS, _JITTER_NS = 150_000, 350_000
+_LATENCY_NS = 150_000
+_JITTER_NS = 350_000
 _MAX_BURST_NS: Final = 2_000_000
-_FIRST_TIMEOUT_NS, _FIRST_SYN_TIMEOUT_NS, _MAX_TIMEOUT_NS = 200_000_000, 1_000_000_000, 120_000_000_000
+_FIRST_TIMEOUT_NS = 200_000_000
+_FIRST_SYN_TIMEOUT_NS = 1_000_000_000
+_MAX_TIMEOUT_NS = 120_000_000_000
 
 
 class SocketOwner(Protocol):
@@ -52,7 +55,11 @@ class _End:
     """One end of a TCP connection. It has no `owner` once its program has closed it."""
 
     def __init__(self, owner: SocketOwner | None, socket: int, link: Pair, local: Address, remote: Address) -> None:
-        self.owner, self.socket, self.link, self.local, self.remote = owner, socket, link, local, remote
+        self.owner = owner
+        self.socket = socket
+        self.link = link
+        self.local = local
+        self.remote = remote
         self.peer: _End | None = None
         self.listener: int | None = None
         """At the server's end, the socket that accepts the connection."""
@@ -215,7 +222,8 @@ class Transport:
             self._retransmit(end)
 
     def _retransmit(self, end: _End) -> None:
-        lost, end.lost = end.lost, []
+        lost = end.lost
+        end.lost = []
         for segment in lost:
             self._transmit(end, segment)
 

@@ -91,7 +91,8 @@ class SimDisk:
 
     def process_killed(self) -> None:
         """If the disk tears writes, lose its unsynced data except for some pages."""
-        layer, self._faulty_files = self._faulty_files, None
+        layer = self._faulty_files
+        self._faulty_files = None
         if self._setting.torn:
             if layer is not None:
                 layer.write_down()

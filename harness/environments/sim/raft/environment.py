@@ -65,7 +65,8 @@ class _AdminConnection:
 
     async def call(self, frame: bytes, timeout_s: float) -> bytes:
         """Pass a request directly to the server, without network delay, and return the reply. Raises `CallFailed`."""
-        server, outcome = self._server, SimFuture()
+        server = self._server
+        outcome = SimFuture()
         if not server.is_running or server.paused or self._network.is_cut_from_clients(server.name):
             raise CallFailed(f"{server.name}: no answer")
         server.handle(frame, outcome.offer)
@@ -226,7 +227,8 @@ class SimEnvironment(SimulatedEnvironment):
     # -- evidence
 
     async def observe(self, node: Node) -> NodeObservation:
-        server, disk = self.servers[node], self.servers[node].disk.evidence
+        server = self.servers[node]
+        disk = self.servers[node].disk.evidence
         counts = DiskCounts(disk.delayed, disk.failed, disk.refused, disk.held, disk.misread, stalled=disk.stalled)
         observation = NodeObservation(
             pid=server.boot if server.is_running else None,

@@ -79,14 +79,19 @@ class RecordedServer(SimServer):
 
     def _finish(self) -> None:
         """Record the step in progress, or else any change that the node has made on its own."""
-        step, traced = self._input or Step(self._loop.now_ns, self.name, "local"), self._traced
-        self._input, self._traced = None, []
+        step = self._input or Step(self._loop.now_ns, self.name, "local")
+        traced = self._traced
+        self._input = None
+        self._traced = []
         if self._recording.is_over() or self._node is None:
             return
-        old, new = self._recording.state_of(self.name), copy_state(self._node)
-        files, self._files = self._files, self.disk.list_files()
+        old = self._recording.state_of(self.name)
+        new = copy_state(self._node)
+        files = self._files
+        self._files = self.disk.list_files()
         if old is None:
-            step, changes = replace(step, kind="start", text=self._describe_start(new)), []
+            step = replace(step, kind="start", text=self._describe_start(new))
+            changes = []
         else:
             step = replace(step, is_truncation=new.has_removed_entries_of(old))
             changes = [*describe_changes(old, new)]
@@ -158,10 +163,8 @@ class RecordedServer(SimServer):
 
         def record_and_answer(reply_frame: bytes | None) -> None:
             if reply_frame is not None and isinstance(reply := decode_answer(reply_frame), types.Reply):
-                name, fields = (
-                    f"{request.op} {'ok' if reply.ok else 'failed'}",
-                    describe_reply(request, reply),
-                )
+                name = f"{request.op} {'ok' if reply.ok else 'failed'}"
+                fields = describe_reply(request, reply)
                 asked.reply = Message(self.name, CLIENTS, name, fields, self._loop.now_ns, is_error=not reply.ok)
                 self._record_send(asked.reply)
             self._waiting_reads -= request.op == "read"

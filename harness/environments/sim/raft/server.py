@@ -109,7 +109,9 @@ class SimServer:
 
     def connect_peers(self, servers: Iterable[SimServer]) -> None:
         """Set up links to the other servers. Messages to members that have been replaced are lost."""
-        sender, name, source = self._network.make_sender, self.name, self.member
+        sender = self._network.make_sender
+        name = self.name
+        source = self.member
         others = [server for server in servers if server is not self]
         self._peers = {
             server.member: (sender(name, server.name, partial(server.receive, source)), server) for server in others
@@ -160,7 +162,8 @@ class SimServer:
         self._paused = False
         self._backlog.clear()
         self._pending_updates.clear()
-        answers, self._reply_callbacks = self._reply_callbacks, {}
+        answers = self._reply_callbacks
+        self._reply_callbacks = {}
         for answer in answers.values():
             answer(None)
 
@@ -243,7 +246,8 @@ class SimServer:
         """Process what has arrived meanwhile: in order for each connection, but with the connections in any order."""
         if self._paused or self._stalled:
             return
-        waiting, self._backlog = self._backlog, []
+        waiting = self._backlog
+        self._backlog = []
         for task in _shuffle_by_connection(waiting, self._scheduler):
             task()
 

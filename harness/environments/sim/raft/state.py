@@ -46,7 +46,9 @@ class NodeState(msgspec.Struct, frozen=True, kw_only=True):
 
 def copy_state(node: RaftNode) -> NodeState:
     """Return the node's state. It reads private fields, because a mutant may override any method with side effects."""
-    core, log, register = node.core, node.core.log, node.register
+    core = node.core
+    log = node.core.log
+    register = node.register
     peers = core._peers if core.role == "leader" else {}
     votes = core._votes if core.role == "candidate" else {}
     return NodeState(

@@ -240,7 +240,8 @@ def _describe_log_changes(old: NodeState, new: NodeState) -> Iterator[str]:
         kept = _format_entries(new.entries)
         yield f"log now begins after {_format_position(*new.base)}, with entries {kept}"
     if new.entries != old.entries:
-        before, after = set(old.entries), set(new.entries)
+        before = set(old.entries)
+        after = set(new.entries)
         first = new.last[0] - len(new.entries)
         if removed := [entry for entry in old.entries if entry not in after and entry.index > first]:
             yield f"removes {_format_entries(removed)}"

@@ -13,9 +13,11 @@ from .protocol import CHANNEL_FD, OUTPUTS_FD, encode_output, receive_message, se
 _MAX_NUMBER_BYTES: Final = 16
 
 # Bound before `os` is patched.
-_write, _read = partial(os.write, CHANNEL_FD), partial(os.read, CHANNEL_FD)
+_write = partial(os.write, CHANNEL_FD)
+_read = partial(os.read, CHANNEL_FD)
 _write_output = partial(os.write, OUTPUTS_FD)
-exit_for_real, get_real_pid = os._exit, os.getpid
+exit_for_real = os._exit
+get_real_pid = os.getpid
 
 get_monotonic_ns: Callable[[], int] = int
 """The scheduler replaces it."""

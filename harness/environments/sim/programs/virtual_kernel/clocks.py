@@ -14,7 +14,8 @@ from .patching import replace_functions, replace_method
 
 _TICK_NS: Final = 1000
 """Each reading advances the clock, since programs use readings as unique timestamps and divide by differences."""
-_WALL, _MONOTONIC = 0, 1
+_WALL = 0
+_MONOTONIC = 1
 _WALL_CLOCK_IDS: Final = (time.CLOCK_REALTIME, 5, time.CLOCK_TAI)  # 5 is CLOCK_REALTIME_COARSE
 
 _real = dict(vars(time))

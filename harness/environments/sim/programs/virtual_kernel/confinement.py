@@ -12,7 +12,9 @@ from contextlib import suppress
 from typing import Final
 
 _SET_NO_NEW_PRIVILEGES: Final = 38
-_SECCOMP, _SET_MODE_FILTER, _NEW_LISTENER = 317, 1, 8
+_SECCOMP = 317
+_SET_MODE_FILTER = 1
+_NEW_LISTENER = 8
 _INSTRUCTION_BYTES: Final = 8
 _MAX_DESCRIPTORS: Final = 8192
 

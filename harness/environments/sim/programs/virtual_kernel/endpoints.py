@@ -24,7 +24,8 @@ LOOPBACK: Final = "127.0.0.1"
 NEW, LISTENING, CONNECTING, CONNECTED, BROKEN = range(5)
 _EPHEMERAL_PORTS: Final = range(32768, 61000)
 
-close_for_real, real_fcntl = os.close, fcntl.fcntl
+close_for_real = os.close
+real_fcntl = fcntl.fcntl
 
 own_address = LOOPBACK
 descriptors: dict[int, Any] = {}
@@ -71,8 +72,12 @@ class Endpoint:
     """
 
     def __init__(self, family: int, kind: int, identifier: int | None = None) -> None:
-        self.family, self.kind, self.id = family, kind, next(_ids) if identifier is None else identifier
-        self.state, self.error, self.references = NEW, 0, 0
+        self.family = family
+        self.kind = kind
+        self.id = next(_ids) if identifier is None else identifier
+        self.state = NEW
+        self.error = 0
+        self.references = 0
         self.local: Address = ANY_HOST, 0
         self.remote: Address | None = None
         self.peer: Endpoint | None = None
@@ -99,7 +104,8 @@ class Endpoint:
             scheduler.wake(thread)
 
     def take_error(self) -> int:
-        error, self.error = self.error, 0
+        error = self.error
+        self.error = 0
         return error
 
     # -- what the program does
@@ -131,7 +137,9 @@ class Endpoint:
         self.local = self._choose_source(host)
         if self.kind == SOCK_DGRAM:
             return
-        self.state, self.is_read_closed, self.is_write_closed = CONNECTING, False, False
+        self.state = CONNECTING
+        self.is_read_closed = False
+        self.is_write_closed = False
         if (listener := _find_receiver(self.kind, host, port)) is None:
             channel.emit("connect", self.id, self.local, self.remote)
         else:
@@ -208,7 +216,9 @@ class Endpoint:
 
     def add_connection(self, identifier: int | None, local: Address, remote: Address) -> Endpoint:
         connection = Endpoint(self.family, self.kind, identifier)
-        connection.state, connection.local, connection.remote = CONNECTED, local, remote
+        connection.state = CONNECTED
+        connection.local = local
+        connection.remote = remote
         connection.options = dict(self.options)
         self.queue.append(connection)
         self.wake_waiters()
@@ -282,7 +292,8 @@ def _handle_input(method: str, identifier: int, *arguments: object) -> None:
 def start(address: str, seed: int, has_harness_socket: bool) -> None:
     """Give a new process its address. Its ephemeral ports begin at a random one, as they do on Linux."""
     global own_address, _port_numbers
-    own_address, _port_numbers = address, count(seed % len(_EPHEMERAL_PORTS))
+    own_address = address
+    _port_numbers = count(seed % len(_EPHEMERAL_PORTS))
     scheduler.input_handlers["socket"] = _handle_input
     if has_harness_socket:
         endpoint = Endpoint(AF_UNIX, SOCK_DGRAM, HARNESS_SOCKET_ID)

@@ -42,7 +42,8 @@ _COMMON_MODULES: Final = ("encodings.idna", "multiprocessing", "pkgutil", "rando
 _MAX_PASSED_DESCRIPTORS: Final = 200
 _DESCRIPTOR_SOCKET: Final = 295
 
-_RealSocket, _create_real_pair = _socket.socket, _socket.socketpair
+_RealSocket = _socket.socket
+_create_real_pair = _socket.socketpair
 _real = dict(vars(os))
 
 
@@ -140,7 +141,8 @@ def _become_process(descriptor_socket: Any, greenlet: ModuleType) -> NoReturn:
     _receive_descriptors(descriptor_socket, [*own, 1, *directories])
     descriptor_socket.close()
     _real["dup2"](1, 2)
-    channel.real_pid, sys.dont_write_bytecode = channel.get_real_pid(), True
+    channel.real_pid = channel.get_real_pid()
+    sys.dont_write_bytecode = True
     faulthandler.register(protocol.TRACEBACK_SIGNAL, protocol.TRACEBACK_FD, all_threads=False)
     settings = channel.receive()
     os.chdir(settings["directory"])

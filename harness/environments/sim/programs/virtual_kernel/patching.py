@@ -11,7 +11,8 @@ from typing import Any, NoReturn
 
 from . import channel as channel
 
-_TYPE_FLAGS_OFFSET, _IMMUTABLE_TYPE = 168, 1 << 8
+_TYPE_FLAGS_OFFSET = 168
+_IMMUTABLE_TYPE = 1 << 8
 _CAPABILITY_SETS: tuple[set[Any], ...] = (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks)
 
 

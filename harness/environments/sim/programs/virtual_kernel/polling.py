@@ -24,7 +24,8 @@ _DEFAULT_MASK: Final = POLLIN | POLLPRI | POLLOUT
 
 _POLL_REQUEST: Final = struct.Struct("iHH")
 
-_call_poll, _poll_request = ctypes.PyDLL(None).poll, ctypes.create_string_buffer(_POLL_REQUEST.size)
+_call_poll = ctypes.PyDLL(None).poll
+_poll_request = ctypes.create_string_buffer(_POLL_REQUEST.size)
 _real_waits: dict[scheduler.Thread, Mapping[int, int]] = {}
 """The threads that wait for a real descriptor. C code may write to it, so it is checked before a step ends."""
 
@@ -64,7 +65,8 @@ def is_readable(descriptor: int) -> bool:
 
 def wait_until_ready(get_masks: Callable[[], Mapping[int, int]], timeout_s: float | None) -> list[tuple[int, int]]:
     """Return the descriptors that have one of their events, with these events; an empty list after the timeout."""
-    deadline_ns, thread = scheduler.compute_deadline(timeout_s), scheduler.current
+    deadline_ns = scheduler.compute_deadline(timeout_s)
+    thread = scheduler.current
     scheduler.count_busy_work(scheduler.POLL_COST)
     scheduler.preempt()
     while not (ready := _find_ready(masks := get_masks())) and not scheduler.has_passed(deadline_ns):

@@ -38,8 +38,10 @@ def install() -> None:
 
 def preload(name: str, is_trusted: bool) -> None:
     """Import a module for all nodes. Exit if that fails or depends on the node, since an import cannot be undone."""
-    get_random_state, known = sys.modules["random"].getstate, set(sys.modules)
-    random_state, channel.is_preloading = get_random_state(), not is_trusted
+    get_random_state = sys.modules["random"].getstate
+    known = set(sys.modules)
+    random_state = get_random_state()
+    channel.is_preloading = not is_trusted
     try:
         import_module(name)
     except BaseException as error:  # noqa: BLE001 - each node will report it

@@ -21,10 +21,13 @@ _CPU_COUNT: Final = 4
 """Thread pools are sized by it, so it must not depend on the machine."""
 _SET_PARENT_DEATH_SIGNAL: Final = 1
 
-fork_for_real, wait_for_real, execute_for_real = os.fork, os.waitpid, os.execve
+fork_for_real = os.fork
+wait_for_real = os.waitpid
+execute_for_real = os.execve
 _control_process = ctypes.CDLL(None).prctl
 
-_pid, _parent_pid = 2, 1
+_pid = 2
+_parent_pid = 1
 _child_pids = count(1_000_000)
 _child_statuses: dict[int, int] = {}
 _entropy = Random(0)
@@ -38,7 +41,8 @@ def _fork() -> int:
     """Fork a child that runs to its end while the parent stands still. That is enough to write a snapshot."""
     global _pid, _parent_pid, _entropy
     channel.require_node()
-    pid, seed = next(_child_pids), _entropy.getrandbits(64)
+    pid = next(_child_pids)
+    seed = _entropy.getrandbits(64)
     if (real_pid := fork_for_real()) == 0:
         die_with_parent()
         _pid, _parent_pid, _entropy = pid, _pid, Random(seed)
@@ -108,4 +112,5 @@ def install() -> None:
 
 def start(pid: int, seed: int) -> None:
     global _pid, _entropy
-    _pid, _entropy = pid, Random(seed)
+    _pid = pid
+    _entropy = Random(seed)

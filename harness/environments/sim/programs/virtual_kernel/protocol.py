@@ -73,7 +73,8 @@ def encode_output(monotonic_ns: int, output: tuple[Any, ...]) -> bytes:
 
 
 def decode_outputs(data: bytes) -> list[tuple[Any, ...]]:
-    outputs, end = [], 0
+    outputs = []
+    end = 0
     while end < len(data):
         start = end + _LENGTH_BYTES
         end = start + int.from_bytes(data[end:start])

@@ -20,8 +20,10 @@ POLL_COST: Final = 20
 
 _PREEMPTION_CHANCE: Final = 0.1
 _BUSY_WORK_LIMIT: Final = 1000
-_FIRST_NAP_NS, _MAX_NAP_NS = 1_000_000, 20_000_000
-_STEPS_PER_COLLECTION, _STEPS_PER_FULL_COLLECTION = 128, 4096
+_FIRST_NAP_NS = 1_000_000
+_MAX_NAP_NS = 20_000_000
+_STEPS_PER_COLLECTION = 128
+_STEPS_PER_FULL_COLLECTION = 4096
 
 
 class Thread:
@@ -32,7 +34,8 @@ class Thread:
         self.greenlet: Any = None
         self.wait_number = 0
         """Identifies the current wait, so that the timers of earlier ones are ignored. It is 0 unless blocked."""
-        self.busy_work, self.nap_ns = 0, _FIRST_NAP_NS
+        self.busy_work = 0
+        self.nap_ns = _FIRST_NAP_NS
         self.local_data: dict[int, tuple[dict[str, object], object]] = {}
         """Its attributes of each `threading.local`, with a weak reference to that."""
         self.exit_callbacks: list[Callable[[], object]] = []
@@ -54,7 +57,8 @@ idle_checks: list[Callable[[], None]] = []
 _runnable: list[Thread] = []
 _napping: list[Thread] = []
 _timers: list[tuple[int, int, Thread]] = []
-_thread_ids, _wait_numbers = count(MAIN_THREAD_ID + 1), count(1)
+_thread_ids = count(MAIN_THREAD_ID + 1)
+_wait_numbers = count(1)
 _random = Random(0).random
 _hub: Any = None
 """The greenlet that runs the steps."""
@@ -93,7 +97,8 @@ def block(until_ns: int | None = None) -> None:
             channel.refuse("a forked process waits for something")
         if _greenlet_module.getcurrent() is _hub:
             channel.refuse("a finalizer waits for something")
-        thread.busy_work, thread.nap_ns = 0, _FIRST_NAP_NS
+        thread.busy_work = 0
+        thread.nap_ns = _FIRST_NAP_NS
         thread.wait_number = next(_wait_numbers)
         if until_ns is not None:
             heappush(_timers, (until_ns, thread.wait_number, thread))
@@ -164,7 +169,9 @@ def has_passed(deadline_ns: int | None) -> bool:
 def run_steps(main: Callable[[], object], seed: int, greenlet_module: Any) -> NoReturn:
     """Start the main thread, and take a step whenever the harness asks for one."""
     global _hub, _random, _greenlet_module
-    _hub, _random, _greenlet_module = greenlet_module.getcurrent(), Random(seed).random, greenlet_module
+    _hub = greenlet_module.getcurrent()
+    _random = Random(seed).random
+    _greenlet_module = greenlet_module
     channel.get_monotonic_ns = advance_clock
     spawn(main, main_thread)
     # Collections at fixed steps, unlike those of CPython, do not depend on how much a program allocates or prints.

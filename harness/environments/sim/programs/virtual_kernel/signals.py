@@ -66,20 +66,23 @@ def _set_handler(number: int, handler: object) -> object:
     _require_main_thread()
     if number in _FATAL:
         raise OSError(22, os.strerror(22))
-    previous, _handlers[number] = _get_handler(number), handler
+    previous = _get_handler(number)
+    _handlers[number] = handler
     return previous
 
 
 def _set_wakeup_descriptor(descriptor: int, *, warn_on_full_buffer: bool = True) -> int:
     global _wakeup_descriptor
     _require_main_thread()
-    previous, _wakeup_descriptor = _wakeup_descriptor, descriptor
+    previous = _wakeup_descriptor
+    _wakeup_descriptor = descriptor
     return previous
 
 
 def _set_mask(how: int, numbers: Iterable[int]) -> set[int]:
     """Change the blocked signals. One mask serves all threads."""
-    previous, given = set(_blocked), set(map(int, numbers)).difference(_FATAL)
+    previous = set(_blocked)
+    given = set(map(int, numbers)).difference(_FATAL)
     _blocked.clear()
     _blocked.update({_signal.SIG_BLOCK: previous | given, _signal.SIG_UNBLOCK: previous - given}.get(how, given))
     for number in sorted(_pending - _blocked):

@@ -19,7 +19,8 @@ from .endpoints import BROKEN, CONNECTED, CONNECTING, LISTENING, NEW, Address, E
 _MAX_DATAGRAM_BYTES: Final = 65_507
 _BUFFER_BYTES: Final = 212_992
 _TYPE_FLAGS: Final = _socket.SOCK_NONBLOCK | _socket.SOCK_CLOEXEC
-_INT, _LINGER = struct.Struct("i"), struct.Struct("ii")
+_INT = struct.Struct("i")
+_LINGER = struct.Struct("ii")
 
 _T = TypeVar("_T")
 
@@ -100,7 +101,8 @@ class Socket:
 
     def _wait_for(self, event: int, flags: int = 0) -> Endpoint:
         """Return the endpoint once it is ready for reading or writing, or has failed."""
-        endpoint, events = self._require_open(), event | POLLERR | POLLHUP
+        endpoint = self._require_open()
+        events = event | POLLERR | POLLHUP
         scheduler.preempt()
         if endpoint.poll_events() & events:
             return endpoint
@@ -120,7 +122,8 @@ class Socket:
         return self._descriptor
 
     def detach(self) -> int:
-        descriptor, self._descriptor = self._descriptor, -1
+        descriptor = self._descriptor
+        self._descriptor = -1
         return descriptor
 
     def close(self) -> None:
@@ -145,7 +148,8 @@ class Socket:
         return self._timeout_s != 0
 
     def setsockopt(self, level: int, option: int, value: int | bytes | None, length: int = 0) -> None:
-        endpoint, key = self._require_open(), (level, option)
+        endpoint = self._require_open()
+        key = (level, option)
         if key == (_socket.IPPROTO_IP, _socket.IP_ADD_MEMBERSHIP):
             channel.refuse("it uses multicast")
         if key in ((SOL_SOCKET, _socket.SO_RCVTIMEO), (SOL_SOCKET, _socket.SO_SNDTIMEO)):
@@ -207,7 +211,8 @@ class Socket:
 
     @_keep_open
     def connect(self, address: object) -> None:
-        endpoint, destination = self._require_open(), self._parse_address(address)
+        endpoint = self._require_open()
+        destination = self._parse_address(address)
         if endpoint.state == BROKEN:
             endpoint.state = NEW
             raise build_error(endpoint.take_error() or errno.ECONNABORTED)
@@ -217,7 +222,8 @@ class Socket:
         if endpoint.kind == SOCK_STREAM and endpoint.is_nonblocking and not self._timeout_s:
             raise build_error(errno.EINPROGRESS)
         if endpoint.kind == SOCK_STREAM and self._wait_for(POLLOUT).error:
-            endpoint.state, endpoint.remote = NEW, None
+            endpoint.state = NEW
+            endpoint.remote = None
             raise build_error(endpoint.take_error())
 
     def connect_ex(self, address: object) -> int:
@@ -246,7 +252,8 @@ class Socket:
     # -- sending
 
     def send(self, data: Any, flags: int = 0) -> int:
-        endpoint, content = self._require_open(), bytes(memoryview(data))
+        endpoint = self._require_open()
+        content = bytes(memoryview(data))
         if flags & _socket.MSG_OOB:
             channel.refuse("it sends out-of-band data")
         if endpoint.kind == SOCK_DGRAM:
@@ -371,7 +378,8 @@ def _set_default_timeout(seconds: float | None) -> None:
 def _create_pair(family: int = AF_UNIX, kind: int = SOCK_STREAM, protocol: int = 0) -> tuple[Socket, Socket]:
     if family != AF_UNIX:
         raise build_error(errno.EOPNOTSUPP)
-    first, second = Socket(family, kind), Socket(family, kind)
+    first = Socket(family, kind)
+    second = Socket(family, kind)
     endpoints.join(first._endpoint, second._endpoint)
     return first, second
 

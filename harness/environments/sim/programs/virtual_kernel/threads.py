@@ -53,10 +53,12 @@ class Lock:
         self.release()
 
     def _at_fork_reinit(self) -> None:
-        self._is_held, self._waiters = False, []
+        self._is_held = False
+        self._waiters = []
 
     __enter__ = acquire_lock = acquire
-    release_lock, locked_lock = release, locked
+    release_lock = release
+    locked_lock = locked
 
 
 class RLock:
@@ -65,7 +67,9 @@ class RLock:
     lock_type = Lock
 
     def __init__(self) -> None:
-        self._lock, self._owner, self._count = self.lock_type(), 0, 0
+        self._lock = self.lock_type()
+        self._owner = 0
+        self._count = 0
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         if not self._is_owned() and not self._lock.acquire(blocking, timeout):
@@ -92,7 +96,9 @@ class RLock:
         return self._count if self._is_owned() else 0
 
     def _release_save(self) -> tuple[int, int]:
-        state, self._owner, self._count = (self._owner, self._count), 0, 0
+        state = (self._owner, self._count)
+        self._owner = 0
+        self._count = 0
         self._lock.release()
         return state
 
@@ -101,7 +107,9 @@ class RLock:
         self._owner, self._count = state
 
     def _at_fork_reinit(self) -> None:
-        self._lock, self._owner, self._count = self.lock_type(), 0, 0
+        self._lock = self.lock_type()
+        self._owner = 0
+        self._count = 0
 
 
 class QuietLock(Lock):
@@ -140,7 +148,8 @@ class Local:
 
 def _add_local_data(local: Local) -> None:
     """Give the running thread empty data, which is dropped when either the thread or the object is gone."""
-    key, all_data = id(local), scheduler.current.local_data
+    key = id(local)
+    all_data = scheduler.current.local_data
     all_data[key] = {}, weakref.ref(local, lambda _: all_data.pop(key, None))
     object.__setattr__(local, "__dict__", all_data[key][0])
 
@@ -159,7 +168,8 @@ class ThreadHandle:
     """What `threading` joins threads with from Python 3.13 on."""
 
     def __init__(self, ident: int = 0) -> None:
-        self.ident, self._running = ident, QuietLock()
+        self.ident = ident
+        self._running = QuietLock()
         self._running.acquire()
         self._is_done = False
 
