@@ -26,7 +26,7 @@ SIMULATOR = ROOT / "harness" / "environments" / "sim"
 RAFT_TUNING = ROOT / "harness" / "systems" / "builtin" / "raft_tuning.py"
 RAFT_USERS = {
     *(SIMULATOR / "raft").glob("*.py"),
-    *(ROOT / "harness" / name for name in ("systems/builtin/raft.py", "options.py", "commands/listings.py")),
+    *(ROOT / "harness" / name for name in ("systems/builtin/raft.py", "definition/options.py", "commands/listings.py")),
     RAFT_TUNING,
 }
 """The files of the harness that may import `raft_impl`: its simulator, its adapter, and those that list its mutants."""
@@ -51,7 +51,7 @@ PURE = [
         ROOT / "raft_impl" / "storage" / f"{name}.py"
         for name in ("wal", "recovery", "records", "marks", "memory", "format_1")
     ),
-    *(ROOT / "harness" / f"{name}.py" for name in ("failure_rate", "signature")),
+    *(ROOT / "harness" / "failures").glob("*.py"),
     *(ROOT / "harness" / "shrink" / f"{name}.py" for name in ("variants", "candidates", "search")),
     *(ROOT / "harness" / "shrink" / "real_nodes" / f"{name}.py" for name in ("candidate", "causes", "search")),
     *(ROOT / "harness" / "generator").glob("*.py"),
@@ -311,7 +311,7 @@ def test_only_the_dispatcher_compares_the_name_of_an_engine():
     assert wrong == []
 
 
-@pytest.mark.parametrize("module", ["run.runner", "replay.artefact"])
+@pytest.mark.parametrize("module", ["run.runner", "stored_runs.artefact"])
 def test_one_run_knows_nothing_of_campaigns(module):
     needed = nx.descendants(module_graph(), f"splitbrain.harness.{module}")
     assert not [name for name in needed if name.startswith("splitbrain.harness.campaign")]
