@@ -7,7 +7,11 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.variation import list_unexplored
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.faults.disk import DiskFault
+from splitbrain.harness.nemesis.scenario import WaitForLog
 from splitbrain.harness.nemesis.selection import (
     RecurringFault,
     describe_omitted,
@@ -16,9 +20,38 @@ from splitbrain.harness.nemesis.selection import (
     select_possible_faults,
 )
 from splitbrain.harness.nodes.capabilities import Capability
+from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.base import System, is_simulated_program
 from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.systems.support import changes_singly, describe_missing_methods, find_lacking
+
+
+async def select_session_faults(session: Session) -> Sequence[RecurringFault]:
+    """Return the faults that are possible on the running nodes. Record the others, and the layers, as observations.
+
+    Raises `UsageError` if the user named a fault or a step that is not possible.
+    """
+    test = session.test
+    environment = session.environment
+    obstacles = await environment.find_obstacles()
+    if any(isinstance(step, WaitForLog) for step in test.steps) and Capability.LOGS in obstacles:
+        raise UsageError(f"scenario: it cannot wait for a log line: {obstacles[Capability.LOGS]}")
+
+    with_specs = replace(test, nemesis=session.fault_specs)
+    faults, skipped = select_run_faults(
+        with_specs, session.system, environment.name, environment.capabilities, obstacles
+    )
+    session.observations.skipped = {**skipped, **list_unexplored(test)}
+
+    layers = test.select_layers(session.system)
+    if test.needs_disk_layer:
+        layers |= {DiskFault.name}
+    session.observations.layers = {name: obstacles.get(fault_type(name).capability) for name in sorted(layers)}
+    if request := test.disk_layer_request:
+        reason = await session.cluster.describe_missing_points()
+        if reason:
+            raise UsageError(f"{request} are not possible: {reason}")
+    return faults
 
 
 def select_run_faults(

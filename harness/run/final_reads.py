@@ -12,21 +12,19 @@ from splitbrain.checkers.history import NEMESIS, Event, Key, Process
 from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
 from splitbrain.harness.checks.coverage import find_last_error
 from splitbrain.harness.checks.exit_policy import ExitPolicy
-from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
-from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import After, EachProcess, Generator, Template, Until, clients, operations
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run.driver import Driver, Worker
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.workloads.base import CatchesUp, Workload
+from splitbrain.harness.workloads.base import CatchesUp
 from splitbrain.harness.workloads.pace import Pace
 
 _MIN_RETRY_INTERVAL_S = 0.1
@@ -42,32 +40,34 @@ async def start_after_expected_exits(cluster: Cluster) -> None:
         await cluster.on_all([node for node, last in last_exits.items() if is_expected(last)], cluster.start)
 
 
-class FinalReads(msgspec.Struct, frozen=True):
-    """The final operations on the keys that the history has from the index `first_event` on."""
+class FinalReads:
+    """The final operations on the keys that the history has from the session's `first_event` on."""
 
-    test: Test
-    cluster: Cluster
-    driver: Driver
-    workers: Sequence[Worker]
-    recorder: HistoryFile
-    workload: Workload
-    pace: Pace
-    first_event: int
+    def __init__(self, session: Session, driver: Driver, workers: Sequence[Worker]) -> None:
+        self._driver = driver
+        self._workers = workers
+        self._test = session.test
+        self._cluster = session.cluster
+        self._recorder = session.recorder
+        self._observations = session.observations
+        self._workload = session.workload
+        self._pace = session.pace
+        self._first_event = session.first_event
 
-    async def check_lasting(self, observations: RunObservations) -> None:
+    async def check_lasting(self) -> None:
         """Record which keys the cluster does not serve under its lasting faults, and why it may be right not to."""
-        cluster = self.cluster
+        cluster = self._cluster
         began_ns = self._now_ns()
         await self._poll_exits()
         lost = await cluster.list_lost(cluster.list_required())
-        deadline_ns = 0 if lost else began_ns + int(self.test.recovery_limit_s * 1e9)
-        observations.unserved_under_lasting_faults = await self.request_all_keys(deadline_ns)
-        observations.lasting_end_ns = self._now_ns()
-        if observations.unserved_under_lasting_faults:
+        deadline_ns = 0 if lost else began_ns + int(self._test.recovery_limit_s * 1e9)
+        self._observations.unserved_under_lasting_faults = await self.request_all_keys(deadline_ns)
+        self._observations.lasting_end_ns = self._now_ns()
+        if self._observations.unserved_under_lasting_faults:
             lost = await cluster.list_lost(cluster.list_required())
             doubts = {
                 "all clients may belong to nodes that the lasting fault has cut off; use --concurrency 1n or more": (
-                    2 * self.test.concurrency < len(self.test.nodes)
+                    2 * self._test.concurrency < len(self._test.nodes)
                 ),
                 "the lasting fault began during a membership change, and may have affected a majority of the members; "
                 "use more nodes": not cluster.members.is_complete,
@@ -77,13 +77,13 @@ class FinalReads(msgspec.Struct, frozen=True):
             reason = next((reason for reason, applies in doubts.items() if applies), None)
             cluster.ledger.doubt_recovery(reason or self._describe_client_failure(), began_ns)
 
-    async def check_healed(self, observations: RunObservations, limit_s: float) -> None:
+    async def check_healed(self, limit_s: float) -> None:
         """Record whether the healed cluster recovers within `limit_s`.
 
         Failed operations are retried, since the leader may change at any time. If a node exits meanwhile, all is done
         again, because its deployment may restart it. The system's own probe comes last, with a fresh `limit_s`.
         """
-        cluster = self.cluster
+        cluster = self._cluster
         began_ns = self._now_ns()
         end_ns = began_ns + int(limit_s * 1e9)
         exited = list[Node]()
@@ -93,56 +93,56 @@ class FinalReads(msgspec.Struct, frozen=True):
                 down := [node for node in exited if not await cluster.environment.is_running(node)]
             ):
                 problem = await self._describe_exits(down)
-            observations.unrecovered = problem
-            observations.absent = cluster.damaged.absent
-            exited = await self._read_keys(observations, end_ns, limit_s)
+            self._observations.unrecovered = problem
+            self._observations.absent = cluster.damaged.absent
+            exited = await self._read_keys(end_ns, limit_s)
             if problem is not None or not exited:
                 break
             if self._now_ns() >= end_ns:
-                observations.unrecovered = await self._describe_exits(exited)
+                self._observations.unrecovered = await self._describe_exits(exited)
                 break
             await start_after_expected_exits(cluster)
-        if not (observations.unrecovered or observations.unserved or observations.absent):
+        if not (self._observations.unrecovered or self._observations.unserved or self._observations.absent):
             connections = cluster.environment.admin_connections
             probe = cluster.system.probe_after_recovery
-            observations.unrecovered = await connections.call_adapter(probe, connections, limit_s)
-        if observations.unrecovered or observations.unserved:
+            self._observations.unrecovered = await connections.call_adapter(probe, connections, limit_s)
+        if self._observations.unrecovered or self._observations.unserved:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
             cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), began_ns)
 
-    async def _read_keys(self, observations: RunObservations, end_ns: int, limit_s: float) -> list[Node]:
+    async def _read_keys(self, end_ns: int, limit_s: float) -> list[Node]:
         """Read every key, and at every node. Return the nodes that should have stayed up meanwhile, but did not."""
-        cluster = self.cluster
+        cluster = self._cluster
         began_ns = self._now_ns()
         deadline_ns = end_ns
-        stranded = self._list_client_nodes() <= {*observations.absent}
+        stranded = self._list_client_nodes() <= {*self._observations.absent}
         if (attempts := cluster.environment.policy.min_final_attempts) is not None:
             # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
-            reserve_ns = int(min(attempts * self.test.operation_timeout_s, limit_s) * 1e9)
-            deadline_ns = 0 if observations.unrecovered else max(0 if stranded else end_ns, began_ns + reserve_ns)
+            reserve_ns = int(min(attempts * self._test.operation_timeout_s, limit_s) * 1e9)
+            deadline_ns = 0 if self._observations.unrecovered else max(0 if stranded else end_ns, began_ns + reserve_ns)
         await self._poll_exits()
         exit_count = len(cluster.exits.seen)
-        observations.unserved = await self.request_all_keys(deadline_ns)
-        observations.final_end_ns = self._now_ns()
-        if observations.unrecovered is not None:
+        self._observations.unserved = await self.request_all_keys(deadline_ns)
+        self._observations.final_end_ns = self._now_ns()
+        if self._observations.unrecovered is not None:
             return []
-        if not observations.unserved and cluster.environment.policy.watches_exits:
-            observations.unrecovered = await self._ask_every_node(observations, began_ns, deadline_ns, exit_count)
-        if observations.unserved or observations.unrecovered:
+        if not self._observations.unserved and cluster.environment.policy.watches_exits:
+            self._observations.unrecovered = await self._ask_every_node(began_ns, deadline_ns, exit_count)
+        if self._observations.unserved or self._observations.unrecovered:
             reason = "all clients belong to damaged nodes, which may refuse to work; use --concurrency 1n or more"
             cluster.ledger.doubt_recovery(reason if stranded else self._describe_client_failure(), began_ns)
-        elif self.test.consistency == EVENTUAL:
+        elif self._test.consistency == EVENTUAL:
             reads = EachProcess(operations(Template(FINAL_READ, key) for key in self._list_keys()))
-            await self.driver.drive(clients(After(cluster.system.convergence_s, reads)))
+            await self._driver.drive(clients(After(cluster.system.convergence_s, reads)))
         else:
-            await self.catch_up(self.test.recovery_limit_s, exit_count)
+            await self.catch_up(self._test.recovery_limit_s, exit_count)
         return await self._poll_exits(exit_count)
 
     async def catch_up(self, limit_s: float, exit_count: int) -> None:
         """Let reads that may lag catch up, while the system has no excuse: no fault is active, and no node exits."""
-        workload = self.workload
-        cluster = self.cluster
-        if not isinstance(workload, CatchesUp) or any(f.undo_error for f in recorded_faults(self.recorder.events())):
+        workload = self._workload
+        cluster = self._cluster
+        if not isinstance(workload, CatchesUp) or any(f.undo_error for f in recorded_faults(self._recorder.events())):
             return
 
         def has_exit() -> bool:
@@ -151,23 +151,23 @@ class FinalReads(msgspec.Struct, frozen=True):
         required = cluster.list_required()
         present = self._list_client_nodes().difference(cluster.damaged.absent)
         generator = workload.catch_up_generator(self._build_pace(), limit_s)
-        await self.driver.drive(Until(has_exit, self._restrict(generator, present)))
+        await self._driver.drive(Until(has_exit, self._restrict(generator, present)))
 
     async def request_all_keys(self, deadline_ns: int) -> Sequence[Key]:
         """Run the final operations on every key, until the deadline or a node's exit. Return the unserved keys."""
-        recorder = self.recorder
-        workload = self.workload
-        exit_count = len(self.cluster.exits.seen)
+        recorder = self._recorder
+        workload = self._workload
+        exit_count = len(self._cluster.exits.seen)
         keys = self._list_keys()
         first_index = len(recorder.events())
         unserved: Sequence[Key] = keys
-        working = self._list_client_nodes().difference(self.cluster.ledger.list_excused(RECOVERY))
+        working = self._list_client_nodes().difference(self._cluster.ledger.list_excused(RECOVERY))
         # An excused node need not answer. But every other attempt has all clients, which a custom workload may need.
         choices = cycle([working, None] if working and working != self._list_client_nodes() else [None])
         while unserved:
             began_ns = self._now_ns()
             generator = workload.final_generator(unserved, self._build_pace())
-            await self.driver.drive(self._restrict(generator, nodes) if (nodes := next(choices)) else generator)
+            await self._driver.drive(self._restrict(generator, nodes) if (nodes := next(choices)) else generator)
             unserved = workload.unserved(keys, recorder.events(first_index))
             if self._now_ns() >= deadline_ns or (unserved and await self._poll_exits(exit_count)):
                 return workload.starved(keys, recorder.events(first_index))
@@ -177,39 +177,39 @@ class FinalReads(msgspec.Struct, frozen=True):
 
     # -- single nodes
 
-    async def _ask_every_node(
-        self, observations: RunObservations, since_ns: int, deadline_ns: int, exit_count: int
-    ) -> Problem | None:
+    async def _ask_every_node(self, since_ns: int, deadline_ns: int, exit_count: int) -> Problem | None:
         """Repeat final operations at the nodes that have answered none. Return the problem if one should, but does not.
 
         If only the leader may serve, or the node is excused, silence is no problem. But it is recorded unless `status`
         vouches for the node.
         """
-        cluster = self.cluster
+        cluster = self._cluster
         keys = self._list_keys()[-1:]
-        first_index = len(self.recorder.events())
+        first_index = len(self._recorder.events())
         shared = self._list_shared_operations()
         required = cluster.served_ns.keys() & cluster.list_required()
-        nodes = filterfalse(cluster.ledger.is_down, self._list_client_nodes().difference(observations.absent))
+        nodes = filterfalse(cluster.ledger.is_down, self._list_client_nodes().difference(self._observations.absent))
         silent = sorted(nodes) if keys and (shared or not cluster.has_status) else []
         while True:
             began_ns = self._now_ns()
             for node in [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]:
-                await self.driver.drive(self._restrict(self.workload.final_generator(keys, self._build_pace()), [node]))
+                await self._driver.drive(
+                    self._restrict(self._workload.final_generator(keys, self._build_pace()), [node])
+                )
             silent = [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]
-            failed = [event for event in self.recorder.events(first_index) if event.f in shared]
+            failed = [event for event in self._recorder.events(first_index) if event.f in shared]
             asked = {self._find_node(event.process) for event in failed}
             broken = [node for node in silent if node in required and node in asked]
             if not broken or self._now_ns() >= deadline_ns or await self._poll_exits(exit_count):
                 break
-            for thread, worker in enumerate(self.workers):
+            for thread, worker in enumerate(self._workers):
                 if self._find_node(thread) in broken:
                     worker.close()  # the client may be stuck on a connection from before the faults
             await self._pause_since(began_ns)
         clientless = {down.node for down in cluster.ledger.downtime}.difference(
-            self._list_client_nodes(), observations.absent
+            self._list_client_nodes(), self._observations.absent
         )
-        observations.silent = [] if cluster.has_status or broken else sorted({*silent, *clientless})
+        self._observations.silent = [] if cluster.has_status or broken else sorted({*silent, *clientless})
         if not broken:
             return None
         error = short(str(find_last_error([event for event in failed if self._find_node(event.process) in broken])))
@@ -223,7 +223,7 @@ class FinalReads(msgspec.Struct, frozen=True):
 
         That shows before the faults: some node's clients never succeed, or never with some operation.
         """
-        earlier = takewhile(lambda event: event.process != NEMESIS, self.recorder.events())
+        earlier = takewhile(lambda event: event.process != NEMESIS, self._recorder.events())
         outcomes = {
             (self._find_node(event.process), event.f, is_answer(event)) for event in earlier if event.type != "invoke"
         }
@@ -232,51 +232,51 @@ class FinalReads(msgspec.Struct, frozen=True):
         if len(serving) < 2 or serving != {node for node, _, _ in outcomes}:
             return ()
         common = {f for f, count in Counter(f for _, f in answered).items() if count > 1}
-        return {*common, *self.workload.reads} - {f for node, f, _ in outcomes if (node, f) not in answered}
+        return {*common, *self._workload.reads} - {f for node, f, _ in outcomes if (node, f) not in answered}
 
     def _restrict(self, generator: Generator, nodes: Collection[Node]) -> Generator:
         """Return the generator on the threads of these nodes' clients."""
-        threads = {thread for thread in range(self.test.concurrency) if self._find_node(thread) in nodes}
+        threads = {thread for thread in range(self._test.concurrency) if self._find_node(thread) in nodes}
         return OnThreads("clients", threads.__contains__, _WhilePossible(generator))
 
     def _list_client_nodes(self) -> set[Node]:
-        return {*self.test.nodes[: self.test.concurrency]}
+        return {*self._test.nodes[: self._test.concurrency]}
 
     def _find_node(self, process: Process) -> Node:
-        return self.test.nodes[int(process) % self.test.concurrency % len(self.test.nodes)]
+        return self._test.nodes[int(process) % self._test.concurrency % len(self._test.nodes)]
 
     async def _poll_exits(self, count: int = 0) -> list[Node]:
         """Return the nodes that should run, but have exited after the first `count` exits."""
-        if not self.cluster.environment.policy.watches_exits:
+        if not self._cluster.environment.policy.watches_exits:
             return []
-        await self.cluster.exits.poll()
-        exited = {node_exit.node for node_exit in self.cluster.exits.seen[count:]}
-        return [node for node in self.cluster.list_required() if node in exited]
+        await self._cluster.exits.poll()
+        exited = {node_exit.node for node_exit in self._cluster.exits.seen[count:]}
+        return [node for node in self._cluster.list_required() if node in exited]
 
     async def _describe_exits(self, nodes: Sequence[Node]) -> Problem:
         label = "exited during the final reads, and last printed"
-        return Problem.combine(await self.cluster.describe_last_output(nodes, label))
+        return Problem.combine(await self._cluster.describe_last_output(nodes, label))
 
     # -- helpers
 
     def _describe_client_failure(self) -> str | None:
         """Return how a client process has failed, if that is why the latest operation did."""
-        if (pool := self.cluster.system.client_process_pool) is None or pool.last_failure is None:
+        if (pool := self._cluster.system.client_process_pool) is None or pool.last_failure is None:
             return None
         return f"the client {pool.last_failure}, but it should have replied, with `info` if the node did not"
 
     def _build_pace(self) -> Pace:
-        return msgspec.structs.replace(self.pace, events=self.recorder.peek(self.first_event))
+        return msgspec.structs.replace(self._pace, events=self._recorder.peek(self._first_event))
 
     def _list_keys(self) -> list[Key]:
-        return self.workload.keys(self.recorder.events(self.first_event))
+        return self._workload.keys(self._recorder.events(self._first_event))
 
     async def _pause_since(self, began_ns: int) -> None:
         if (early_ns := began_ns + int(_MIN_RETRY_INTERVAL_S * 1e9) - self._now_ns()) > 0:
-            await self.cluster.environment.sleep(early_ns / 1e9)
+            await self._cluster.environment.sleep(early_ns / 1e9)
 
     def _now_ns(self) -> int:
-        return self.cluster.environment.now_ns()
+        return self._cluster.environment.now_ns()
 
 
 class _WhilePossible(msgspec.Struct, frozen=True):

@@ -1,87 +1,173 @@
-"""Run a test that crashes nodes in their first start. A cluster starts only once, so each round needs a new one.
+"""Crash nodes in their first start. A cluster starts only once, so each round needs a new one.
 
-The first cluster starts undisturbed: a crash can be blamed for a cluster that does not form only if one forms without.
-Every cluster is checked in full. The run keeps the files of the last, which is the one that failed if any did.
+The first cluster, the *control*, starts undisturbed: a crash can be blamed for a cluster that does not form only if a
+cluster forms without it. Every cluster is checked in full. The run keeps the files of the last cluster, which is the
+one that failed if any did.
 """
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Collection
-from itertools import count
-from pathlib import Path
+from collections.abc import Callable
+from contextlib import closing
 
-from msgspec.structs import replace
+import msgspec
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import POINT, PointRow, sum_point_rows
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.environments.base import Environment
+from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS
-from splitbrain.harness.run.runner import create_session, create_source, execute_and_check, save_results
+from splitbrain.harness.nemesis.player import Played, Script
+from splitbrain.harness.nemesis.scenario import (
+    Wait,
+    assign_roles,
+    find_first_start,
+)
+from splitbrain.harness.run.actors import create_nemesis, create_player
+from splitbrain.harness.run.faults import select_session_faults
+from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, RoundSource
+from splitbrain.harness.run.session import Session
 from splitbrain.harness.store import DEFINITION, RunDirectory
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import Problem
+
+_CALM = Script([Wait(0.5)])
+"""What follows a first start: clients work briefly, to show that the cluster serves them."""
 
 
-def run_first_starts(
-    test: Test,
-    environment: Environment,
-    system: System,
-    directory: RunDirectory,
-    renew: Callable[[int], tuple[Environment, System]],
-) -> Results:
-    """Do what `runner.run` does, on new clusters from `renew`, until one fails or the time limit has passed."""
-    kept = {DEFINITION, *(path.name for path in directory.path.iterdir())}
-    now_ns = environment.now_ns
-    control = None
-    points = list[PointRow]()
-    misses = 0
-    deadline_ns = 0
-    source = create_source(test, system, directory, environment.say)
-    assert source is not None
-    for number in count():
-        session = create_session(test, environment, system, directory, source, control=control)
-        results, events = execute_and_check(session)
-        results = source.amend(results)
-        points = sum_point_rows([*points, *(results.points or ())])
-        if control is None:
-            control = session.observations
-            deadline_ns = now_ns() + int(test.time_limit_s * 1e9)
-        control.hits = session.observations.hits
-        misses = 0 if results.faults or not number else misses + 1
-        has_passed = results.verdict is Verdict.VALID if results.faults else _is_valid_without_faults(results)
-        if not has_passed:
-            is_over = True
-        elif source.substitutes.is_pending or not number:
-            is_over = False
-        elif results.faults:
-            is_over = now_ns() >= deadline_ns or not _has_hit(results)
+def prepare_first_start(session: Session) -> FirstStartCrash | None:
+    """Tell the environment what to watch while the nodes start. Return the crash, if this cluster is to have one."""
+    if session.source is not None and session.control is not None:
+        session.observations.hits = session.control.hits
+        crash = FirstStartCrash(session, session.source, session.control)
+        session.environment.first_start_watch = crash.build_watch()
+        return crash
+    if session.test.tests_first_start:
+        # This watch holds no node. It only keeps the environment from making the writes of the first start durable.
+        session.environment.first_start_watch = PointWatch((), "")
+    return None
+
+
+async def choose_script_after_start(session: Session, source: RoundSource) -> Script:
+    """Return the steps for a cluster that has formed. Only the first round of the control may have a fault."""
+    if session.control is None and not session.observations.rounds:
+        return await source.choose_control_script(session.cluster) or _CALM
+    return _CALM
+
+
+class FirstStartCrash:
+    """The steps that crash one cluster before it has formed."""
+
+    def __init__(self, session: Session, source: RoundSource, control: RunObservations) -> None:
+        self._session = session
+        self._source = source
+        self._control = control
+        self._roles = assign_roles(session.test.nodes, has_leader=False)
+        # Some systems answer only once `form` has run, which must not be interrupted, and so comes after the steps.
+        # A step may therefore wait in vain, and gives up after about twice the time that the control took to form.
+        forming_s = (control.began_ns or 0) / 1e9
+        script = source.choose_script(session.cluster, patience_s=round(2 + 2 * forming_s, 1))
+        self._script = msgspec.structs.replace(script, is_watched=True)
+        self.played: Played | None = None
+        """The outcome of the steps, once they have been played."""
+
+    def build_watch(self) -> PointWatch:
+        """Return the watch that holds a node at the point for which the first step waits."""
+        step = find_first_start(self._script.steps)
+        assert step is not None
+        targets = {node for role in step.roles for node in self._roles[role]}
+        watched = tuple(node for node in self._session.test.nodes if node in targets)
+        return self._script.build_watch(0, watched)
+
+    async def crash(self) -> bool:
+        """Play the steps on the starting nodes, and return whether they reached their point."""
+        session = self._session
+        if not session.environment.points:
+            return False
+        faults = await select_session_faults(session)
+        session.observations.began_ns = session.environment.now_ns()
+        session.observations.is_first_start = True
+        session.observations.system_version = self._control.system_version  # in case this cluster never forms
+        with (
+            closing(create_nemesis(session)) as nemesis,
+            closing(create_player(session, self._source, nemesis, faults)) as player,
+        ):
+            self.played = await player.play(self._script, self._roles)
+        return self.played.point is not None
+
+    async def form_after_crash(self) -> bool:
+        """Return whether the cluster still forms. If it does not, record the round as failed."""
+        assert self.played is not None
+        session = self._session
+        limit_s = max(session.test.recovery_limit_s, session.test.timeouts.startup_timeout)
+        problem = await session.cluster.form(limit_s)
+        if not problem:
+            return True
+        session.observations.unrecovered = await session.cluster.wait_healthy(0) or Problem(problem, "it did not form")
+        session.observations.unserved = []
+        session.record_round(Round(0, 0), self.played)
+        self._source.note_outcome(self.played, has_failed=True)
+        return False
+
+
+class ClusterSeries:
+    """What a run carries from one cluster to the next, and its decision when to stop."""
+
+    def __init__(self, test: Test, source: RoundSource, directory: RunDirectory, now_ns: Callable[[], int]) -> None:
+        self.control: RunObservations | None = None
+        self.points: list[PointRow] = []
+        """The crash points of all clusters so far."""
+        self._test = test
+        self._source = source
+        self._directory = directory.path
+        self._now_ns = now_ns
+        self._kept_files = {DEFINITION, *(path.name for path in directory.path.iterdir())}
+        self._deadline_ns = 0
+        self._cluster_count = 0
+        self._misses = 0
+        """How many clusters in a row were to be crashed, but had no fault."""
+
+    def note_cluster(self, observations: RunObservations, results: Results) -> None:
+        """Learn from a cluster that has been checked. The time limit counts from the end of the control."""
+        self._cluster_count += 1
+        self.points = sum_point_rows([*self.points, *(results.points or ())])
+        if self.control is None:
+            self.control = observations
+            self._deadline_ns = self._now_ns() + int(self._test.time_limit_s * 1e9)
         else:
-            retries = sum(request.count for request in results.requests if request.kind == POINT)
-            is_over = misses >= MAX_INCOMPLETE_ROUNDS + retries
-        if is_over:
-            break
-        _remove_files(directory.path, kept)
-        environment, system = renew(number)
-    results = replace(results, points=points) if points else results
-    save_results(test, results, events, directory, environment.say)
-    return results
+            self.control.hits = observations.hits  # the next cluster goes on counting from here
+            self._misses = 0 if results.faults else self._misses + 1
+
+    def needs_another_cluster(self, results: Results) -> bool:
+        """Return whether to go on after the latest cluster, which had these results."""
+        if not _has_passed(results):
+            return False
+        if self._cluster_count == 1 or self._source.substitutes.is_pending:
+            return True
+        if results.faults:
+            has_hit_point = any(row.point for row in results.faults)
+            return has_hit_point and self._now_ns() < self._deadline_ns
+        # The retry of a failed point misses if a fix has removed the point. That is no reason to give up.
+        retries = sum(request.count for request in results.requests if request.kind == POINT)
+        return self._misses < MAX_INCOMPLETE_ROUNDS + retries
+
+    def remove_files(self) -> None:
+        """Remove what the latest cluster has left in the run's directory. Raises `EnvironmentFailure`."""
+        try:
+            left = [path for path in self._directory.iterdir() if path.name not in self._kept_files]
+            for path in left:
+                if path.is_dir() and not path.is_symlink():
+                    shutil.rmtree(path)
+                else:
+                    path.unlink()
+        except OSError as error:
+            raise EnvironmentFailure(f"{self._directory}: the files of a cluster cannot be removed: {error}") from error
 
 
-def _has_hit(results: Results) -> bool:
-    return any(row.point for row in results.faults)
-
-
-def _is_valid_without_faults(results: Results) -> bool:
+def _has_passed(results: Results) -> bool:
+    """Return whether a cluster passed its checks. Without faults, it is excused from the check that they happened."""
+    if results.faults:
+        return results.verdict is Verdict.VALID
     return all(check.verdict is Verdict.VALID for name, check in results.checks.items() if name != "nemesis")
-
-
-def _remove_files(directory: Path, kept: Collection[str]) -> None:
-    """Remove what a cluster has left. Raises `EnvironmentFailure`."""
-    try:
-        for path in [path for path in directory.iterdir() if path.name not in kept]:
-            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
-    except OSError as error:
-        raise EnvironmentFailure(f"{directory}: the files of a cluster cannot be removed: {error}") from error

@@ -18,8 +18,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.run.environment import create_environment
-from splitbrain.harness.run.first_start import run_first_starts
-from splitbrain.harness.run.runner import run
+from splitbrain.harness.run.runner import run, run_first_starts
 from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.systems.base import System

@@ -1,6 +1,6 @@
 """The rounds of a run. Each assigns the roles, and plays the steps while clients work on new keys.
 
-A `RoundSource` supplies the steps. The session heals the cluster, reads the keys and checks the history after each.
+A `RoundSource` supplies the steps. After each round, `round_loop` heals the cluster and checks the history.
 """
 
 from __future__ import annotations

@@ -22,7 +22,10 @@ from splitbrain.harness.environments.sim.programs.escapes import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
+from splitbrain.harness.run.actors import create_driver, create_workers
+from splitbrain.harness.run.final_reads import FinalReads
 from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, start_nodes
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.smoke_test import clients, members, nodes
 from splitbrain.harness.smoke_test.cluster import Fixture
@@ -57,9 +60,8 @@ class Finding(msgspec.Struct, frozen=True):
 class Step(NamedTuple):
     """A step runs only if the workload uses all client methods in `calls`, and the steps in `needs` passed.
 
-    It is left out unless it `applies` to the adapter.
-
-    A step in `needs` that was left out for its own `calls` counts as passed.
+    The function `applies` says whether the adapter has what the step tests. A step in `needs` that was left out counts
+    as passed.
     """
 
     name: str
@@ -97,36 +99,36 @@ _FINAL_ATTEMPTS = 3
 """How many operation timeouts are allowed for the final operations, on which the checks of some workloads depend."""
 
 
-class SmokeTest(Session):
-    """A session that runs the steps instead of the phases of a test, and reports each result immediately."""
+class SmokeTest:
+    """Runs the steps on a session's nodes, instead of the phases of a test, and reports each result immediately."""
 
-    def __init__(
-        self,
-        test: Test,
-        environment: Environment,
-        system: System,
-        directory: RunDirectory,
-        on_result: Callable[[Finding], None],
-    ) -> None:
-        super().__init__(test, environment, system, directory, HistoryFile(directory.history))
+    def __init__(self, session: Session, on_result: Callable[[Finding], None]) -> None:
         self.results: dict[str, Finding] = {}
         self.current_step = STEPS[0]
+        self._session = session
         self._on_result = on_result
         self._began_s = time.time()
 
-    async def _run_phases(self) -> None:
+    async def execute(self) -> None:
+        """Start the nodes, run the steps, and remove the nodes."""
+        async with Teardown(self._session), abort_on_failure(self._session):
+            await start_nodes(self._session)
+            await self._run_steps()
+
+    async def _run_steps(self) -> None:
         """Run and record each step whose `calls` the workload makes, then close the clients."""
-        fixture = Fixture(self.test, self.cluster, self._compete, self._began_s)
-        called = {*WORKLOADS.find(self.test.workload).calls}
+        session = self._session
+        fixture = Fixture(session.test, session.cluster, self._compete, self._began_s)
+        called = {*WORKLOADS.find(session.test.workload).calls}
         try:
             for step in STEPS:
-                if step.calls <= called and step.applies(self.system):
+                if step.calls <= called and step.applies(session.system):
                     self.current_step = step
                     self.record(await self._run_step(step, fixture))
         finally:
             fixture.close()
-            if not self.environment.is_simulated:  # simulated clients end with their process
-                await finish_clients(self.system, self.system.close_timeout_s)
+            if not session.environment.is_simulated:  # simulated clients end with their process
+                await finish_clients(session.system, session.system.close_timeout_s)
 
     def record(self, finding: Finding) -> None:
         """Store a step's result, and pass it to the `on_result` callback."""
@@ -166,18 +168,24 @@ class SmokeTest(Session):
 
     async def _compete(self) -> Sequence[Event]:
         """Run the workload briefly with concurrent clients, then its final operations, and return the history."""
-        workers = [self._create_worker(thread) for thread in range(self.test.concurrency)]
-        driver = self._create_driver(workers)
-        pace = replace(self._pace, nodes=max(_MIN_NODES_FOR_PACE, len(self.test.nodes)))
-        timeout_s = self.test.operation_timeout_s
-        added_s = _SLOW_CALLS_PER_CLIENT * max(timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
-        await driver.drive(TimeLimit(min(_COMPETE_S + added_s, _MAX_COMPETE_S), self._workload.generator(pace)))
-        final_reads = self._create_final_reads(driver)
-        if not await final_reads.request_all_keys(self._deadline_ns(_FINAL_ATTEMPTS * timeout_s)):
-            await final_reads.catch_up(self.test.recovery_limit_s, len(self.cluster.exits.seen))
+        session = self._session
+        test = session.test
+        workers = create_workers(session)
+        driver = create_driver(session, workers)
+
+        pace = replace(session.pace, nodes=max(_MIN_NODES_FOR_PACE, len(test.nodes)))
+        added_s = _SLOW_CALLS_PER_CLIENT * max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
+        duration_s = min(_COMPETE_S + added_s, _MAX_COMPETE_S)
+        await driver.drive(TimeLimit(duration_s, session.workload.generator(pace)))
+
+        final_reads = FinalReads(session, driver, workers)
+        deadline_ns = session.environment.now_ns() + int(_FINAL_ATTEMPTS * test.operation_timeout_s * 1e9)
+        unserved = await final_reads.request_all_keys(deadline_ns)
+        if not unserved:
+            await final_reads.catch_up(test.recovery_limit_s, len(session.cluster.exits.seen))
         for worker in workers:
             worker.close()
-        return self.recorder.events()
+        return session.recorder.events()
 
 
 def run_smoke_test(
@@ -188,7 +196,8 @@ def run_smoke_test(
     Raises `EnvironmentFailure` if a machine fails, and `CannotSimulate`. Any other `UsageError`, or `BrokenClients`,
     ends the test as a failure of the current step.
     """
-    smoke_test = SmokeTest(test, environment, system, directory, on_result)
+    session = Session(test, environment, system, directory, HistoryFile(directory.history))
+    smoke_test = SmokeTest(session, on_result)
     try:
         environment.run(smoke_test.execute)
     except CannotSimulate:
@@ -196,11 +205,11 @@ def run_smoke_test(
     except (BrokenClients, UsageError) as error:
         smoke_test.record(Finding(smoke_test.current_step.name, StepOutcome.CHANGE, str(error)))
     except KeyboardInterrupt:
-        if smoke_test.leftovers is not None:
-            raise Interrupted(f"some processes may still be running: {smoke_test.leftovers}") from None
+        if session.leftovers is not None:
+            raise Interrupted(f"some processes may still be running: {session.leftovers}") from None
         raise
     finally:
-        smoke_test.close_history()
-    if smoke_test.observations.failure is not None:
-        raise EnvironmentFailure(smoke_test.observations.failure)
+        session.close_history()
+    if session.observations.failure is not None:
+        raise EnvironmentFailure(session.observations.failure)
     return list(smoke_test.results.values())

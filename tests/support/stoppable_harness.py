@@ -17,7 +17,7 @@ from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.nemesis.faults.process import ProcessInjection
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
-from splitbrain.harness.run import session
+from splitbrain.harness.run import lifecycle
 
 STEPS = ("before-entry", "after-entry", "after-apply", "after-evidence", "after-undo", "before-strike")
 
@@ -68,7 +68,7 @@ def make_stopping(injection: type[Injection]) -> None:
 def main() -> None:
     if "local" in sys.argv and not namespaces.is_inside():
         sys.exit(namespaces.reexecute([sys.executable, "-P", __file__, *sys.argv[1:]]))
-    session.FileUndoLog = StoppingUndoLog
+    lifecycle.FileUndoLog = StoppingUndoLog
     for injection in {*Injection.__subclasses__(), *ProcessInjection.__subclasses__()} - {ProcessInjection}:
         make_stopping(injection)
     sys.exit(cli.call(sys.argv[3:]))

@@ -1,0 +1,245 @@
+"""What follows the main phase of a run or of a round: end the faults, and observe whether the cluster recovers.
+
+`run.final_reads` has the operations with which clients find that out.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from random import Random
+
+from splitbrain.checkers.history import Event
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks import liveness
+from splitbrain.harness.checks.custom import run_custom_checks
+from splitbrain.harness.clients.base import is_answer
+from splitbrain.harness.cluster.ledger import PAUSED
+from splitbrain.harness.generator import (
+    Generator,
+    nemesis,
+)
+from splitbrain.harness.nemesis import explicit_schedule, random_schedule
+from splitbrain.harness.nemesis.faults.clock import ClockFault
+from splitbrain.harness.nemesis.faults.custom import CustomFault
+from splitbrain.harness.nemesis.faults.process import RestartFault
+from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.nemesis.selection import RecurringFault
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
+from splitbrain.harness.run import monitors
+from splitbrain.harness.run.actors import Actors
+from splitbrain.harness.run.final_reads import FinalReads, start_after_expected_exits
+from splitbrain.harness.run.session import Session
+from splitbrain.harness.systems.base import Problem
+
+_SHORT_RECOVERY_LIMIT_S = 10.0
+"""The recovery limit when the outcome cannot count against the cluster, for example because a fault was not undone."""
+
+_MIN_UPTIME_S = 2.0
+"""How long a node without `status` is watched after its last start. Many open a port before they load their data."""
+
+_POLL_S = 0.1
+
+
+class FinalPhase:
+    """The steps of the final phase, in the order in which they run. Each records its outcome in the observations."""
+
+    def __init__(self, session: Session, actors: Actors) -> None:
+        self._session = session
+        self._actors = actors
+        self._test = session.test
+        self._cluster = session.cluster
+        self._environment = session.environment
+        self._observations = session.observations
+        self._has_unhealed_fault = False
+        self._limit_s = session.test.recovery_limit_s
+        """How long the final reads may take. `heal_and_read` chooses it, and later steps use the same limit."""
+
+    @property
+    def has_recovered(self) -> bool:
+        """Whether all faults were healed, and the cluster then became healthy and served every key."""
+        return not (self._has_unhealed_fault or self._observations.unrecovered or self._observations.unserved)
+
+    # -- lasting faults
+
+    async def run_lasting_faults(self) -> None:
+        """Start the lasting faults, if any, end all others, and record which keys the cluster then fails to serve."""
+        lasting = [fault for fault in self._actors.faults if fault.is_lasting]
+        if not lasting or self._session.has_ended_early():
+            return
+        recorded = explicit_schedule.lasting_generator(self._test.schedule or (), self._observations.began_ns or 0)
+        at_random = random_schedule.lasting_generator(lasting, Random(f"{self._test.seed}/lasting"))
+        if await self._prepare_for_lasting_faults(is_recorded=recorded is not None):
+            await self._drive_nemesis(recorded or at_random)
+            await self._drive_nemesis(random_schedule.final_generator(self._actors.transient_faults))
+            await self._create_final_reads().check_lasting()
+
+    async def _prepare_for_lasting_faults(self, is_recorded: bool) -> bool:
+        """End the transient faults now if they must not overlap the lasting ones. Return whether those may start."""
+        transient = self._actors.transient_faults
+        has_custom_fault = any(issubclass(fault.fault, CustomFault) for fault in transient)
+        if self._session.system.expected_exits or has_custom_fault:
+            # A lasting fault could keep a node from starting again, or a custom fault from stopping.
+            await self._end_faults(transient)
+            return True
+
+        is_drawn = any(spec.lasting and spec.is_drawn for spec in self._test.nemesis)
+        if is_drawn or explicit_schedule.heals_before_lasting(self._test.schedule or ()):
+            # Other faults may leave no target, and a lasting fault during a membership change may cost the majority.
+            await self._end_faults(transient)
+            is_wait_scheduled = is_recorded and self._session.policy.schedule_includes_waits
+            return is_wait_scheduled or await self._wait_for_members()
+        return True
+
+    async def _wait_for_members(self) -> bool:
+        """Return whether all membership changes end within the recovery limit."""
+        environment = self._environment
+        deadline_ns = environment.now_ns() + int(self._test.recovery_limit_s * 1e9)
+        await environment.sleep(1e-3)  # so that the times in the schedule show that the other faults ended first
+        while environment.now_ns() < deadline_ns:
+            if self._cluster.members.is_complete and await self._actors.nemesis.settle(0) is None:
+                return True
+            await environment.sleep(_POLL_S)
+        return False
+
+    # -- healing and final reads
+
+    async def heal_and_read(self) -> None:
+        """End all faults, and record whether the cluster then becomes healthy and serves every key."""
+        await self._end_faults(self._actors.faults)
+        membership_problem = await self._settle_membership()
+
+        injected = recorded_faults(self._session.recorder.events())
+        self._skip_untriggered_faults({fault.name for fault in injected})
+        self._has_unhealed_fault = any(fault.undo_error for fault in injected)
+
+        self._limit_s = await self._choose_recovery_limit(membership_problem)
+        await self.read()
+        self._observations.unrecovered = self._observations.unrecovered or membership_problem
+
+    async def read(self) -> None:
+        """Run the final reads on the healed cluster, and record which nodes another process has killed."""
+        await self._create_final_reads().check_healed(self._limit_s)
+        # This is asked every time, since systemd forgets an exit when the closing faults restart the node.
+        killed = await monitors.describe_external_kills(self._cluster)
+        self._observations.interference = self._observations.interference or killed
+
+    async def _end_faults(self, faults: Sequence[RecurringFault]) -> None:
+        """End these faults, and start the nodes that have exited in a way that the adapter expects.
+
+        Waits until all custom faults are stopped. The history records any that cannot be.
+        """
+        await self._drive_nemesis(random_schedule.final_generator(faults))
+        await self._cluster.helpers.finish()
+        await start_after_expected_exits(self._cluster)
+        await self._cluster.custom_faults.finish(self._test.recovery_limit_s)
+
+    async def _settle_membership(self) -> Problem | None:
+        """Wait until the cluster has all of its members back. Return the problem if that takes too long.
+
+        If the environment failed during a membership change or the set-up of a node, that failure is raised instead.
+        """
+        unfinished = await self._actors.nemesis.settle(self._test.recovery_limit_s)
+        if unfinished is None:
+            return None
+        failure = self._cluster.members.failure or self._cluster.damaged.failure
+        if failure:
+            raise failure
+        return Problem(unfinished, "a change of membership did not end")
+
+    def _skip_untriggered_faults(self, injected_names: set[str]) -> None:
+        """Mark each triggered fault as skipped if only `all` selected it and its trigger event never occurred."""
+        selected_by_all = {spec.name for spec in self._test.nemesis if not spec.named}
+        for recurring in self._actors.transient_faults:
+            name = recurring.fault.name
+            if recurring.fault.is_triggered and name in selected_by_all and name not in injected_names:
+                self._session.record_skipped(name, "no trace event triggered it in time")
+
+    async def _choose_recovery_limit(self, membership_problem: Problem | None) -> float:
+        """Return how long the final reads may take: less than usual if waiting is unlikely to change the verdict."""
+        killed = await monitors.describe_external_kills(self._cluster)
+        events = self._session.recorder.events()
+        is_futile = (
+            self._has_unhealed_fault
+            or killed
+            or not self._may_serve_clients(events)
+            or liveness.find_never_answered(events)
+            or membership_problem
+        )
+        if is_futile:
+            return min(self._test.recovery_limit_s, _SHORT_RECOVERY_LIMIT_S)
+        return self._test.recovery_limit_s
+
+    def _may_serve_clients(self, events: Sequence[Event]) -> bool:
+        """Return whether the healed cluster can be expected to answer clients."""
+        if self._observations.is_first_start:
+            return True  # the undisturbed cluster did
+        if self._session.policy.starts_instantly:
+            return liveness.has_served_before_faults(events)
+        # A slow system may not have answered yet when the first fault began, and may be restarting ever since.
+        is_slow = self._test.recovery_limit_s > DEFAULT_TIMEOUTS.recovery_timeout
+        return is_slow or any(map(is_answer, events))
+
+    # -- after the recovery
+
+    async def run_closing_faults(self) -> None:
+        """If the cluster has recovered and the test has restarts, restart once more and repeat the final reads."""
+        has_restarts = any(fault.fault is RestartFault for fault in self._actors.faults)
+        if not has_restarts or not self.has_recovered or self._session.has_ended_early():
+            return
+        names = [ClockFault.name, RestartFault.name] if self._has_closing_skew() else [RestartFault.name]
+        await self._drive_nemesis(random_schedule.closing_generator(names))
+        await self.read()
+
+    def _has_closing_skew(self) -> bool:
+        """Return whether the clocks are skewed during the closing restart."""
+        if self._test.schedule is not None:
+            return any(window.asked == ClockFault.closing for window in self._test.schedule)
+        # The user must not have limited the skew, and the nodes must be back before it ends.
+        is_unlimited = any(fault.fault is ClockFault and not fault.given for fault in self._actors.faults)
+        return is_unlimited and self._session.policy.starts_instantly
+
+    async def watch_restarted_nodes(self) -> None:
+        """Repeat the final reads if a node exits soon after its last start, although it had opened its port."""
+        cluster = self._cluster
+        last_start_s = self._find_last_restart_s()
+        if not self.has_recovered or last_start_s is None or cluster.has_status:
+            return
+        exit_count = len(cluster.exits.seen)
+        remaining_s = last_start_s + _MIN_UPTIME_S - self._environment.now_ns() / 1e9
+        await self._environment.sleep(max(remaining_s, 0))
+        await cluster.exits.poll()
+        if len(cluster.exits.seen) > exit_count:
+            await start_after_expected_exits(cluster)
+            await self.read()
+
+    def _find_last_restart_s(self) -> float | None:
+        """Return the time of the last restart after which a node must be watched, if there was one."""
+        cluster = self._cluster
+        restarts = [down for down in cluster.ledger.downtime if down.cause != PAUSED and down.end < math.inf]
+        if self._test.profile and self._session.control is not None:
+            # Exploration forms many clusters, and saves the wait where a node has answered, and so has loaded its data.
+            restarts = [down for down in restarts if cluster.served_ns.get(down.node, 0) / 1e9 < down.end]
+        return max((down.end for down in restarts), default=None)
+
+    async def run_custom_checks(self) -> None:
+        """Run the adapter's checks while the nodes are still there."""
+        session = self._session
+        observations = self._observations
+        if not observations.custom_checks or not session.policy.runs_custom_checks:
+            return
+        earlier = observations.custom_checks if len(observations.rounds) > 1 else {}
+        present = [node for node in self._environment.nodes if node not in self._cluster.damaged.absent]
+        live = present if self.has_recovered else None
+        events = session.recorder.events()
+        rows = await run_custom_checks(session.system, self._environment, events, session.directory.path, live)
+        # A check that had no verdict in an earlier round does not become valid in a later round.
+        observations.custom_checks = {
+            name: earlier.get(name, row) if row.verdict is Verdict.VALID else row for name, row in rows.items()
+        }
+
+    async def _drive_nemesis(self, generator: Generator) -> None:
+        await self._actors.driver.drive(nemesis(generator))
+
+    def _create_final_reads(self) -> FinalReads:
+        return FinalReads(self._session, self._actors.driver, self._actors.workers)

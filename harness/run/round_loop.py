@@ -1,0 +1,164 @@
+"""The loop over rounds: play the steps, heal the cluster, read the keys and check the history, until a round fails."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import msgspec
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nemesis.faults.disk import DiskFault
+from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
+from splitbrain.harness.nemesis.scenario import (
+    awaits_first_update,
+)
+from splitbrain.harness.run.actors import Actors, create_player
+from splitbrain.harness.run.fail_fast import is_due_for_check
+from splitbrain.harness.run.final_phase import FinalPhase
+from splitbrain.harness.run.first_start import FirstStartCrash, choose_script_after_start
+from splitbrain.harness.run.lifecycle import collect_exits, fetch_logs
+from splitbrain.harness.run.rounds import RoundPlayer, RoundSource
+from splitbrain.harness.run.session import Session
+
+_SHORT_HISTORY_EVENTS = 20_000
+"""A longer history is checked again only when it has grown enough, or the rounds would mostly wait for the checks."""
+
+_EARLY_RATE = 20.0
+"""The rate until a power failure after the first updates. More could cause a checkpoint, which syncs everything."""
+
+
+async def try_rounds(
+    session: Session, actors: Actors, final_phase: FinalPhase, first_start: FirstStartCrash | None
+) -> bool:
+    """Play the test's rounds. Return False if it has none, or if random faults must take their place.
+
+    Raises `UsageError` if the user has named a profile that is not possible.
+    """
+    test = session.test
+    source = session.source
+    if source is None:
+        return False
+
+    obstacle = await source.find_obstacle(session.cluster, actors.faults)
+    if obstacle is None:
+        await _RoundLoop(session, source, actors, final_phase, first_start).run()
+        if not session.workload.is_repeatable:
+            return True
+        # Some obstacles show only in the rounds, for example that no crash point is ever reached.
+        obstacle = await source.find_obstacle(session.cluster, actors.faults)
+        if not obstacle:
+            return True
+        _begin_next_round(session)
+    elif test.names_profile:
+        raise UsageError(f"--nemesis explore:{test.profile}: not possible: {obstacle}")
+
+    session.record_skipped(f"profile {test.profile}", obstacle)
+    # Profiles choose their disk faults with care. A system need not survive the other kinds.
+    actors.faults = [fault for fault in actors.faults if fault.fault is not DiskFault]
+    return False
+
+
+def _begin_next_round(session: Session) -> None:
+    session.cluster.custom_faults.reopen()
+    session.switch_to_fresh_keys()
+
+
+class _RoundLoop(msgspec.Struct):
+    """The rounds on one cluster. Each has a main phase and a final phase, but no closing faults."""
+
+    session: Session
+    source: RoundSource
+    actors: Actors
+    final_phase: FinalPhase
+    first_start: FirstStartCrash | None
+    checked_length: int = 0
+    """The length of the history when it was last checked."""
+
+    async def run(self) -> None:
+        """Play rounds until one fails, or until the source has no more."""
+        session = self.session
+        with closing(create_player(session, self.source, self.actors.nemesis, self.actors.faults)) as player:
+            while True:
+                script = await self._choose_script()
+                is_early_crash = awaits_first_update(script.steps) and not session.observations.rounds
+                played = await self._play_round(player, script, is_early_crash)
+
+                has_failed = await self._has_failed()
+                self.source.note_outcome(played, has_failed)
+                if has_failed or session.observations.missing_update:
+                    return
+                # Clients have hardly worked before an early crash, so that round is never the only one.
+                wants_more = is_early_crash or self._needs_another_round()
+                if not wants_more or not session.workload.is_repeatable:
+                    break
+                _begin_next_round(session)
+
+        if session.first_event:  # a later round may have destroyed the data of an earlier one, so read all keys
+            session.first_event = 0
+            await self.final_phase.read()
+        await self.final_phase.watch_restarted_nodes()
+
+    async def _choose_script(self) -> Script:
+        session = self.session
+        if session.test.crashes_first_start:
+            return await choose_script_after_start(session, self.source)
+        return self.source.choose_script(session.cluster, patience_s=session.test.recovery_limit_s / 2)
+
+    async def _play_round(self, player: ScenarioPlayer, script: Script, is_early_crash: bool) -> Played:
+        """Run the phases of one round, and return the outcome of its steps."""
+        session = self.session
+        observations = session.observations
+        pace = session.pace
+        if is_early_crash:
+            pace = msgspec.structs.replace(pace, rate=min(pace.rate, _EARLY_RATE))
+
+        timing, played = await self._create_round_player(player).play(session.workload.generator(pace), script)
+        if self.first_start is not None and self.first_start.played is not None:
+            played = self.first_start.played  # the steps that count came before the cluster had formed
+        observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, session.environment.now_ns()]
+
+        await self.final_phase.run_lasting_faults()
+        await self.final_phase.heal_and_read()
+        session.record_round(timing, played)
+        await self.final_phase.run_custom_checks()
+        return played
+
+    def _create_round_player(self, player: ScenarioPlayer) -> RoundPlayer:
+        session = self.session
+        client_nodes = min(session.test.concurrency, len(session.test.nodes))
+        return RoundPlayer(
+            session.cluster,
+            self.actors.driver,
+            player,
+            session.recorder,
+            self.source.random,
+            is_cancelled=session.should_end_early,
+            # Only under this policy do the final reads require an answer from each node.
+            client_nodes=client_nodes if session.policy.watches_exits else 0,
+        )
+
+    def _needs_another_round(self) -> bool:
+        if self.session.test.crashes_first_start:
+            return False  # the next round needs a new cluster
+        return self.source.needs_another_round(self.session.observations.rounds)
+
+    async def _has_failed(self) -> bool:
+        """Return whether a round is known to have failed."""
+        session = self.session
+        observations = session.observations
+        if not self.final_phase.has_recovered or session.has_ended_early():
+            return True
+        has_failed_check = any(check.verdict is Verdict.INVALID for check in observations.custom_checks.values())
+        if has_failed_check or observations.unserved_under_lasting_faults:  # the next round would overwrite these
+            return True
+
+        length = len(session.recorder.peek())
+        if not is_due_for_check(length, self.checked_length, _SHORT_HISTORY_EVENTS):
+            return False
+        self.checked_length = length
+        if session.system.fatal_log_patterns or session.system.has_raft_traces:
+            await fetch_logs(session)
+        await collect_exits(session)
+        return judge(session.test, observations, session.recorder.events(), None).verdict is Verdict.INVALID
