@@ -15,10 +15,16 @@ ELECTIONS = "elections"
 POWER = "power"
 NESTED = "nested"
 MIX = "mix"
+
 POINTS: Final = "points"
-SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY = POINT_PROFILES = tuple(
-    f"{POINTS}-{activity}" for activity in ("service", "recovery", "first-start", "errors", "rejoin", "majority")
-)
+"""The name for all `POINT_PROFILES` together."""
+SERVICE = "points-service"
+RECOVERY = "points-recovery"
+FIRST_START = "points-first-start"
+ERRORS = "points-errors"
+REJOIN = "points-rejoin"
+MAJORITY = "points-majority"
+POINT_PROFILES: Final = (SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY)
 
 PROFILES: Final = {
     SERVICE: "crashes at file operations during normal service",
@@ -122,7 +128,12 @@ def list_needs(profile: str) -> Iterator[Sequence[str]]:
 
 def list_episode_faults(profile: str) -> Sequence[str]:
     """Return the faults that a run of a profile other than `LOAD` and `MIX` may inject."""
-    return (*HOLDING_FAULTS, *CRASHING_FAULTS, *{ELECTIONS: (), NESTED: DATA_FAULTS}.get(profile, ("disk",)))
+    common = (*HOLDING_FAULTS, *CRASHING_FAULTS)
+    if profile == ELECTIONS:
+        return common
+    if profile == NESTED:
+        return (*common, *DATA_FAULTS)
+    return (*common, "disk")
 
 
 def list_excluded_faults(names: Collection[str], custom: Collection[str] = ()) -> set[str]:

@@ -1,12 +1,12 @@
-"""Give a test the faults, the load and the settings of its seed's profile, with `--nemesis explore` or `all`."""
+"""Give a test the faults, the load and the settings of its seed's profile (`explore`) or preset (`all`)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
 
-import msgspec
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONS
@@ -28,11 +28,13 @@ from splitbrain.harness.systems.faults import list_custom_faults
 def apply_profile(test: Test) -> Test:
     """Return the test with the profile of its seed, if it has one. Raises `UsageError` if none is possible."""
     if test.explore:
-        return _explore(msgspec.structs.replace(test, behaviour_revision=2), test.explore)
+        return _explore(replace(test, behaviour_revision=2), test.explore)
     if any(spec.name == MembershipFault.name for spec in test.nemesis) and not _is_simulated_raft(test):
-        return msgspec.structs.replace(test, behaviour_revision=2)
+        return replace(test, behaviour_revision=2)
     is_all = test.schedule is None and not all(spec.named for spec in test.nemesis)
-    return _apply_preset(test, presets.select_preset(test.seed)) if is_all and _is_simulated_raft(test) else test
+    if is_all and _is_simulated_raft(test):
+        return _apply_preset(test, presets.select_preset(test.seed))
+    return test
 
 
 def _is_simulated_raft(test: Test) -> bool:
@@ -48,39 +50,45 @@ def _apply_preset(test: Test, preset: presets.Preset) -> Test:
     if MIN_NODES_FOR_LASTING_FAULT <= len(test.nodes) <= test.concurrency and not test.overridden_timeouts:
         nemesis = presets.draw_lasting_faults(preset, nemesis, settings, random)
     requested = Variation(preset.name, test.nemesis, test.tuning)
-    return msgspec.structs.replace(test, nemesis=nemesis, tuning=format_tuning(test, settings), variation=requested)
+    return replace(test, nemesis=nemesis, tuning=format_tuning(test, settings), variation=requested)
 
 
 def _explore(test: Test, exploration: Exploration) -> Test:
     """Return the test with the faults, the load and the settings of a profile of `--nemesis explore`."""
-    replace = msgspec.structs.replace
     situation = find_situation(test)
-    requested = profiles.list_requested(exploration)
-    if not (possible := [name for name in requested if not profiles.find_obstacle(name, situation)]):
+    possible = [name for name in profiles.list_requested(exploration) if not profiles.find_obstacle(name, situation)]
+    if not possible:
+        message = "--nemesis explore: no profile is left to run"
         reasons = "; ".join(f"{name}: {reason}" for name, reason in list_unexplored(test).items())
-        raise UsageError(f"--nemesis explore: no profile is left to run{reasons and f': {reasons}'}")
-    turn, index = divmod(test.seed - 1, len(possible))
-    asked = Variation(possible[index], test.nemesis, test.tuning)
-    if asked.profile in profiles.SHORT_PROFILES and asked.profile not in exploration.profiles:
+        raise UsageError(f"{message}: {reasons}" if reasons else message)
+
+    rotation, index = divmod(test.seed - 1, len(possible))  # seed 1 has the first profile
+    profile = possible[index]
+    asked = Variation(profile, test.nemesis, test.tuning)
+    if profile in profiles.SHORT_PROFILES and profile not in exploration.profiles:
         test, asked = _shorten(test, asked)
-    if asked.profile == profiles.LOAD:  # stress settings may shorten timeouts, which a busy machine would exceed
+    if profile == profiles.LOAD:  # it has no stress settings, whose short timeouts a busy machine would exceed
         return _apply_load(replace(test, nemesis=()), asked, exploration.given)
+
     specs = tuple(spec for spec in test.nemesis if spec.name in situation.faults)
-    drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, asked.profile))
-    if asked.profile == profiles.MIX:
-        has_preset = _is_simulated_raft(test)
-        return replace(_apply_preset(drawn, presets.select_preset(turn)) if has_preset else drawn, variation=asked)
+    drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, profile))
+    if profile == profiles.MIX:
+        if _is_simulated_raft(test):
+            drawn = _apply_preset(drawn, presets.select_preset(rotation))
+        return replace(drawn, variation=asked)
+
+    # Episodes know what the built-in faults do, but not a custom fault of the same name.
     custom = list_custom_faults(test.system_class)
-    names = situation.select(*(name for name in profiles.list_episode_faults(asked.profile) if name not in custom))
+    names = situation.select(*(name for name in profiles.list_episode_faults(profile) if name not in custom))
     intervals = {spec.name: spec.interval_s for spec in specs}
     drawn = replace(drawn, nemesis=tuple(NemesisSpec(name, {}, intervals[name], named=False) for name in names))
-    if asked.profile == profiles.NESTED:
-        return _allow_retries(*_add_clients(drawn, asked, exploration.given))
+    if profile == profiles.NESTED:
+        drawn, asked = _add_clients(drawn, asked, exploration.given)
+        return _allow_retries(drawn, asked)
     return replace(drawn, variation=asked)
 
 
 def _shorten(test: Test, asked: Variation) -> tuple[Test, Variation]:
-    replace = msgspec.structs.replace
     limit_s = max(test.time_limit_s / 2, profiles.MIN_SHORT_TIME_LIMIT_S)
     if test.environment == "sim" or limit_s >= test.time_limit_s:
         return test, asked
@@ -88,8 +96,7 @@ def _shorten(test: Test, asked: Variation) -> tuple[Test, Variation]:
 
 
 def _add_clients(test: Test, asked: Variation, given: Sequence[str]) -> tuple[Test, Variation]:
-    """Draw more clients, each of which is as busy as before, except in the options that the user has `given`."""
-    replace = msgspec.structs.replace
+    """Draw more clients, each of which is as busy as before. The options named in `given` are left alone."""
     drawn = Random(f"{test.seed}/clients").choice(profiles.NESTED_CLIENTS)
     clients = test.concurrency if "concurrency" in given else max(test.concurrency, drawn)
     rate = test.rate if "rate" in given else float(round(test.rate * clients / test.concurrency))
@@ -97,21 +104,20 @@ def _add_clients(test: Test, asked: Variation, given: Sequence[str]) -> tuple[Te
 
 
 def _apply_load(test: Test, asked: Variation, given: Sequence[str]) -> Test:
-    """Return the test with as much load as can be checked, except in the options that the user has `given`."""
+    """Return the test with as much load as can be checked. The options named in `given` are left alone."""
     unlimited = min(options.MAX_RATE, MAX_OPERATIONS // test.time_limit_s)
     limit = profiles.SIMULATED_LOAD_OPERATIONS if test.environment == "sim" else profiles.LOAD_OPERATIONS
-    return msgspec.structs.replace(
+    return replace(
         test,
         rate=test.rate if "rate" in given else max(test.rate, unlimited),
         concurrency=test.concurrency if "concurrency" in given else max(test.concurrency, profiles.LOAD_CLIENTS),
         max_operations=UNSET if "rate" in given else limit,
-        variation=msgspec.structs.replace(asked, rate=test.rate, concurrency=test.concurrency),
+        variation=replace(asked, rate=test.rate, concurrency=test.concurrency),
     )
 
 
 def _allow_retries(test: Test, asked: Variation) -> Test:
     """Return the test with a longer operation timeout, unless the user or the adapter's instance may choose it."""
-    replace = msgspec.structs.replace
     system = test.system_class
     is_chosen = "operation_timeout" in test.timeout_options or may_assign_timeouts(test.system)
     timeout_s = profiles.NESTED_OPERATION_TIMEOUT_S
@@ -131,10 +137,12 @@ def _draw_stress(test: Test, profile: str) -> str | None:
     is_stressed = random.random() < profiles.STRESS_SHARE or profile in profiles.POINT_PROFILES
     if test.tuning == options.RANDOM_TUNING or not is_stressed:
         return test.tuning
-    if (settings := merge_settings(test, system.draw_tuning(random, test.concurrency))) == test.settings():
+    settings = merge_settings(test, system.draw_tuning(random, test.concurrency))
+    if settings == test.settings():
         return test.tuning
+    tuning = format_tuning(test, settings)
     try:
-        system.parse_tuning(tuning := format_tuning(test, settings))
+        system.parse_tuning(tuning)
     except UsageError:  # its own `draw_tuning` may return values that `--tuning` cannot name
         return test.tuning or options.RANDOM_TUNING
     return tuning
@@ -152,8 +160,10 @@ def require_named(test: Test) -> None:
         if all(reasons):
             raise UsageError(f"--nemesis explore:{name}: not possible: {next(iter(reasons), 'it is also excluded')}")
     possible = [name for name in requested if not obstacles[name] and name != profiles.LOAD]
+    if profiles.MIX in possible:  # it injects every fault
+        return
     usable = {fault for name in possible for fault in profiles.list_episode_faults(name)}
-    for spec in test.nemesis if profiles.MIX not in possible else ():
+    for spec in test.nemesis:
         if spec.named and (spec.name not in usable or spec.lasting):
             raise UsageError(
                 f"--nemesis {spec.name}: none of these profiles injects it; add the profile {profiles.MIX}"

@@ -14,6 +14,7 @@ from splitbrain.harness.environments.points import ContextsByPoint, add_points_b
 from splitbrain.harness.safety.untrusted import Count
 
 PointName = Annotated[str, Meta(pattern=r"\A[ -~]{1,300}\Z")]
+"""Printable ASCII of bounded length, such as `after rename snapshot`, since a stored sweep is untrusted."""
 Context = PointName
 
 MAX_CONTEXTS: Final = 8

@@ -1,6 +1,10 @@
 """Draw the steps of a round, an *episode*. They know nothing about the system but its `Situation`.
 
 An episode for crash points provokes the activity in which rare file operations occur, and crashes a node at one.
+
+The steps are those of a scenario (docs/scenarios.md). In them, the role `source` is the node that ended the last wait,
+by reaching a point or by becoming the leader. Pauses are drawn from widely spaced values, since the timeouts of the
+system are unknown. The order of the draws must not change, or a failed point would be retried with other steps.
 """
 
 from __future__ import annotations
@@ -27,10 +31,18 @@ _ELECTIONS_IN_A_ROW = 3
 _STALE_LEADER_SHARE = 0.75
 """How often the stale node is the former leader. It has missed an election too, and may have uncommitted entries."""
 
+_DATA_LOSS_SHARE = 2 / 3
+"""How often an episode of `nested` wipes or damages a node, if the test has such a fault."""
+
+_FAILOVER_SHARE = 1 / 4
+"""How often a crash during service hits a follower, which must then serve without the leader that could repair it."""
+
 SERVICE_WAIT_S = 8.0
 """How long to wait for a point during normal service."""
 SURVEY_S = 6.0
+"""How long the nodes serve undisturbed in a survey, which reveals the points of rare work such as compaction."""
 _FIRST_POINT_WAIT_S = 3.0
+"""How long to wait for the point of the crash that causes a recovery. Earlier episodes have reached that point."""
 
 _POSIX = ":model=posix"
 
@@ -75,15 +87,15 @@ class Episodes(Struct, frozen=True):
         """Depose several leaders. Without a known leader, try each node, for widely varying times."""
         steps = [self._wait(0.5)]
         roles = self._list_roles()
+        # Partitions are listed twice, since only a node that keeps running can still act as the leader.
+        faults = self.situation.select("partition", *HOLDING_FAULTS, "kill")
         for number in range(_ELECTIONS_IN_A_ROW):
-            # Mostly partitions, since only a node that keeps running can still act as the leader.
-            fault = self.random.choice(self.situation.select("partition", *HOLDING_FAULTS, "kill"))
+            fault = self.random.choice(faults)
             if self.situation.has_leader:
-                waits = [str(WaitForLeader(self.patience_s)), self._wait(0.1, 0.5, 1.5)]
-                steps += [f"start {fault} on {'source' if number else 'leader'}", *waits]
+                leader = "leader" if number == 0 else "source"
+                steps += [f"start {fault} on {leader}", str(WaitForLeader(self.patience_s)), self._wait(0.1, 0.5, 1.5)]
             else:
-                steps += [f"start {fault} on {roles[number]}", str(WaitForUpdate(self.patience_s))]
-                steps += [self._wait(0.5, 2, 5, 12)]
+                steps += [f"start {fault} on {roles[number]}", self._wait_for_update(), self._wait(0.5, 2, 5, 12)]
             steps += [f"stop {fault}", self._wait(0.1, 0.5, 1.5)]
         return steps
 
@@ -95,18 +107,29 @@ class Episodes(Struct, frozen=True):
         """Hold one node, so that requests hang there, while another crashes and forgets them."""
         random = self.random
         situation = self.situation
-        if self.data_losses and situation.can_fail_over and "kill" in situation.faults and random.random() < 2 / 3:
+        can_lose_data = self.data_losses and situation.can_fail_over and "kill" in situation.faults
+        if can_lose_data and random.random() < _DATA_LOSS_SHARE:
             return self._forget()
+
+        # Followers are alike, so more than two of them would only make the leader a rarer choice.
         held, crashed = random.sample(self._list_roles()[:3], 2)
-        hold, crash = (random.choice(situation.select(*names)) for names in (HOLDING_FAULTS, CRASHING_FAULTS))
-        first, second = random.sample([hold, crash], 2)
-        steps = [f"start {hold} on {held}", f"start {crash} on {crashed}", f"stop {first}", f"stop {second}"]
-        waits = [self._wait(0.5), *(self._wait(0.05, 0.3, 1.2) for _ in steps)]
-        if (restart_s := self.restart_s) is not None and (first == crash or crash == "restart"):
+        hold = random.choice(situation.select(*HOLDING_FAULTS))
+        crash = random.choice(situation.select(*CRASHING_FAULTS))
+        ends_first, ends_last = random.sample([hold, crash], 2)
+        actions = [f"start {hold} on {held}", f"start {crash} on {crashed}", f"stop {ends_first}", f"stop {ends_last}"]
+        steps = [self._wait(0.5)]
+        for action in actions:
+            steps += [action, self._wait(0.05, 0.3, 1.2)]
+
+        restarts_during_hold = ends_first == crash or crash == "restart"
+        if restarts_during_hold and self.restart_s is not None:
             # Requests that hang at the held node may be retried only once the other is back, and after some timeout.
-            held_s = restart_s * random.choice((0.5, 1, 1, 2)) + random.choice((0, 1, 3, 3, 6))
-            waits[steps.index(f"stop {hold}")] = str(Wait(round(min(held_s, self.patience_s), 2)))
-        return [*(text for pair in zip(waits, steps, strict=False) for text in pair), waits[-1]]
+            back_s = self.restart_s * random.choice((0.5, 1, 1, 2))
+            timeout_s = random.choice((0, 1, 3, 3, 6))
+            held_s = min(back_s + timeout_s, self.patience_s)
+            pause_before_release = steps.index(f"stop {hold}") - 1
+            steps[pause_before_release] = str(Wait(round(held_s, 2)))
+        return steps
 
     def _forget(self) -> list[str]:
         """Let a node lose updates that only a bare majority has, and offer it a majority of nodes that lack them."""
@@ -115,35 +138,60 @@ class Episodes(Struct, frozen=True):
         stale, informed = _split_minority(first, others)
         loss = self.random.choice(self.data_losses)
         hold = self.situation.select(*HOLDING_FAULTS)[0]  # a paused node would find the updates in its sockets
+        loss_name = loss.partition(":")[0]
         return [
-            *(self._wait(0.3), f"start {hold} on {', '.join(stale)}", str(WaitForUpdate(self.patience_s))),
-            *(self._wait(0.3, 1), f"start kill on {', '.join(informed)}", f"start {loss} on {forgetful}"),
-            *(f"stop {hold}", self._wait(2, 4), "stop kill", f"stop {loss.partition(':')[0]}"),
+            self._wait(0.3),
+            f"start {hold} on {', '.join(stale)}",
+            self._wait_for_update(),
+            self._wait(0.3, 1),
+            # From here on, no running node has those updates.
+            f"start kill on {', '.join(informed)}",
+            f"start {loss} on {forgetful}",
+            f"stop {hold}",
+            self._wait(2, 4),
+            "stop kill",
+            f"stop {loss_name}",
         ]
 
     # -- crash points
 
     def _serve(self, aim: Aim) -> list[str]:
         """Reach snapshots, compaction and the rotation of logs."""
-        if self.situation.has_leader and self.situation.can_fail_over and self.random.random() < 1 / 4:
+        if self.situation.has_leader and self.situation.can_fail_over and self.random.random() < _FAILOVER_SHARE:
             return [*self._reach_in_service(aim, "followers"), *self._crash_and_fail_over(aim, ["leader"])]
-        return [*self._reach_in_service(aim, "any"), *self._crash(aim, self.random.choice(("source", "all", "all")))]
+        reach = self._reach_in_service(aim, "any")
+        # Mostly all nodes crash, since a node that keeps running could repair what the held node has lost.
+        victims = self.random.choice(("source", "all", "all"))
+        return [*reach, *self._crash(aim, victims)]
 
     def _fail_call(self, aim: Aim) -> list[str]:
-        """Give a node an I/O error, let it continue, and restart it. If it can, a majority then depends on its data."""
-        item = ERRORS[aim.crash].item + (_POSIX if self._is_posix and "lose" in ERRORS[aim.crash].item else "")
-        error = [f"start {item} on source", self._wait(*ERRORS[aim.crash].seconds)]
+        """Give a node an I/O error, let it continue, and restart it. If possible, a majority then needs its data."""
+        error = ERRORS[aim.crash]
+        item = error.item
+        if self._is_posix and "lose" in item:  # the error ends with a power failure, which follows the user's model
+            item += _POSIX
+        fail = [f"start {item} on source", self._wait(*error.seconds)]
+
         holds = self.situation.select(*HOLDING_FAULTS)
-        # With an even number of nodes, any two majorities have more than one in common.
-        if not (self.situation.can_fail_over and holds and len(self.situation.nodes) % 2):
-            return [*self._reach_in_service(aim, "any"), *error, "stop disk"]
+        # With an even number of nodes, any two majorities have more than one node in common.
+        is_odd = len(self.situation.nodes) % 2 == 1
+        if not (self.situation.can_fail_over and holds and is_odd):
+            return [*self._reach_in_service(aim, "any"), *fail, "stop disk"]
+
         first, second, *others = self._list_roles()
         victim, partner = self.random.sample([first, second], 2)
         stale, informed = _split_minority(partner, others)
-        update = str(WaitForUpdate(self.patience_s))
         return [
-            *(f"start {holds[0]} on {', '.join(stale)}", update, *self._reach_in_service(aim, victim), *error),
-            *(f"start kill on {', '.join(informed)}", "stop disk", f"stop {holds[0]}", update, "stop kill"),
+            f"start {holds[0]} on {', '.join(stale)}",
+            self._wait_for_update(),
+            *self._reach_in_service(aim, victim),
+            *fail,
+            # The victim is the only node that both majorities share.
+            f"start kill on {', '.join(informed)}",
+            "stop disk",
+            f"stop {holds[0]}",
+            self._wait_for_update(),
+            "stop kill",
         ]
 
     def _recover(self, aim: Aim) -> list[str]:
@@ -164,24 +212,37 @@ class Episodes(Struct, frozen=True):
         is_leader_late = can_lose_leader and self.random.random() < _STALE_LEADER_SHARE
         late = leader if is_leader_late else follower
         steps = [self._wait(0.3), f"start kill on {late}"]
-        steps += [str(WaitForUpdate(self.patience_s))] if is_leader_late else []
+        if is_leader_late:  # it misses nothing until another leader accepts updates
+            steps.append(self._wait_for_update())
         steps += [self._wait(0.3, 1, 3), "stop kill", self._reach_while_starting(aim, late)]
         if can_lose_leader and not is_leader_late:
             return [*steps, *self._crash_and_fail_over(aim, [leader])]
-        return [*steps, *self._crash(aim, self.random.choice(("source", "all")))]
+        victims = self.random.choice(("source", "all"))
+        return [*steps, *self._crash(aim, victims)]
 
     def _change_majority(self, aim: Aim) -> list[str]:
         """Form a majority that depends on a stale node, crash it as that node catches up, and switch to another."""
         roles = self._list_roles()
-        late = roles.pop(0 if self.random.random() < _STALE_LEADER_SHARE else 1)
-        partners = roles[: (len(roles) + 1) // 2]
-        absent = roles[(len(roles) + 1) // 2 :]
+        is_leader_late = self.random.random() < _STALE_LEADER_SHARE
+        late = roles.pop(0 if is_leader_late else 1)
+        partner_count = (len(roles) + 1) // 2
+        partners = roles[:partner_count]
+        absent = roles[partner_count:]
         hold = self.random.choice(self.situation.select(*HOLDING_FAULTS))
         return [
-            *(self._wait(0.3), f"start kill on {late}", str(WaitForUpdate(self.patience_s)), self._wait(0.3, 1, 2)),
-            *(f"start {hold} on {', '.join(absent)}", f"start restart on {', '.join(partners)}", "stop restart"),
-            *("stop kill", self._reach_while_starting(aim, late)),
-            *self._crash_and_fail_over(aim, partners[: len(absent)], f"stop {hold}"),
+            # The late node misses some updates.
+            self._wait(0.3),
+            f"start kill on {late}",
+            self._wait_for_update(),
+            self._wait(0.3, 1, 2),
+            # The partners restart, and have a majority only with the late node.
+            f"start {hold} on {', '.join(absent)}",
+            f"start restart on {', '.join(partners)}",
+            "stop restart",
+            "stop kill",
+            self._reach_while_starting(aim, late),
+            # The absent nodes take the place of as many partners.
+            *self._crash_and_fail_over(aim, partners[: len(absent)], after_crash=[f"stop {hold}"]),
         ]
 
     def _start_first_time(self, aim: Aim) -> list[str]:
@@ -195,10 +256,15 @@ class Episodes(Struct, frozen=True):
             return [f"start {kill} on {role}", f"stop {kill}"]
         return [f"start {self.power_failures[aim.crash]} on {role}", "stop disk"]
 
-    def _crash_and_fail_over(self, aim: Aim, absent: Sequence[str], *more: str) -> list[str]:
-        """Crash the held node, and let it serve while the others are down, so that they cannot repair what it lost."""
-        crash = self._crash(aim, "source", kill="restart")
-        return [f"start kill on {', '.join(absent)}", *crash, *more, str(WaitForUpdate(self.patience_s)), "stop kill"]
+    def _crash_and_fail_over(self, aim: Aim, absent: Sequence[str], after_crash: Sequence[str] = ()) -> list[str]:
+        """Crash the held node, and let it serve while the absent nodes are down, and cannot repair what it lost."""
+        return [
+            f"start kill on {', '.join(absent)}",
+            *self._crash(aim, "source", kill="restart"),  # `stop kill` would also start the absent nodes
+            *after_crash,
+            self._wait_for_update(),
+            "stop kill",
+        ]
 
     @property
     def _is_posix(self) -> bool:
@@ -215,7 +281,11 @@ class Episodes(Struct, frozen=True):
         return str(WaitForPoint(self.patience_s, (role,), aim.pattern, while_starting=True, context=context))
 
     def _wait(self, *seconds: float) -> str:
+        """Return a pause whose length is drawn from these values."""
         return str(Wait(self.random.choice(seconds)))
+
+    def _wait_for_update(self) -> str:
+        return str(WaitForUpdate(self.patience_s))
 
     def _list_roles(self) -> list[str]:
         """Return a role for each node, beginning with the leader if there is one."""
@@ -224,6 +294,9 @@ class Episodes(Struct, frozen=True):
 
 
 def _split_minority(informed: str, others: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return the nodes that are to miss updates, and those that form a bare majority together with one more node."""
-    count = len(others) - len(others) // 2
-    return [*others[:count]], [informed, *others[count:]]
+    """Split all nodes but a victim into the stale nodes, which are to miss updates, and the informed nodes.
+
+    The informed nodes include `informed`, and form a bare majority together with the victim.
+    """
+    stale_count = len(others) - len(others) // 2
+    return [*others[:stale_count]], [informed, *others[stale_count:]]

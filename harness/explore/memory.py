@@ -34,9 +34,11 @@ def read_sweeps(store: Path) -> dict[str, Sweep]:
 
 def merge_sweeps(store: Path, sweeps: Mapping[str, Sweep]) -> None:
     """Add the sweeps of another store, such as that of a worker or a shard."""
-    for name in filter(re.compile("[0-9a-f]{16}").fullmatch, sweeps):
+    for name, other in sweeps.items():
+        if not re.fullmatch("[0-9a-f]{16}", name):  # the name becomes a path, and must be one from `name_subject`
+            continue
         with Memory(store, name, lambda notice: None).open() as sweep:
-            sweep.merge(sweeps[name])
+            sweep.merge(other)
 
 
 class Memory:
@@ -70,6 +72,7 @@ class Memory:
         return self._sweep
 
     def _load(self, stack: ExitStack) -> None:
+        """Lock the directory of the sweeps until the stack is closed, and read the file if it exists."""
         import fcntl  # only real nodes have points, and they need Linux
 
         if self._is_usable:

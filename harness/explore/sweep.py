@@ -31,11 +31,14 @@ Crash = Literal[
 ]  # fmt: skip
 KILL: Final = "kill"
 CRASHES: Final[tuple[Crash, ...]] = (KILL, "lose", "torn")
-"""Each may lose what those before it lose."""
+"""The kinds of crash, mildest first: each may lose whatever the kinds before it lose."""
 
 
 class Error(NamedTuple):
-    """An I/O error: the fault that causes it, the calls that it can hit, its rank, and how long it may last."""
+    """An I/O error: the fault that causes it, the calls that it can hit, its rank, and how long it may last.
+
+    The fault is written as an item of `--nemesis`. Errors with a lower rank are tried first.
+    """
 
     item: str
     calls: tuple[str, ...]
@@ -65,22 +68,33 @@ _RANKS: Mapping[Crash, Sequence[str]] = {
     "lose": ("after syncdir", "after sync", "before sync"),
     "torn": ("before sync", "before sync", "after (write|rename)"),
 }
-"""The points at which each kind of crash most often leaves a state that no other crash leaves, best first."""
+"""The points at which each kind of crash most often leaves a state that no other crash leaves, best first.
+
+Each pattern matches the beginning of a point, such as `after rename` in `after rename snapshot`. Its index is the
+*rank* of the point.
+"""
 _LAST_RANK = 3
+"""The rank of all other points."""
+
+_ANY_POINT = "."
 
 
 class _Cost(NamedTuple):
-    """The lowest is tried next. A point `is_deferred` once it was tried, and its `amount` grows with each try."""
+    """The pair of a point and a kind of crash with the lowest cost is tried next.
+
+    A point that has been tried, or has failed, is deferred until all others were tried. The amount is its rank at
+    first, and grows with each try.
+    """
 
     is_deferred: bool
     amount: int
 
 
 _FURTHER_CONTEXT = _Cost(is_deferred=True, amount=-2)
-"""Of a kill at a rename, deletion or truncation in a new context. That is another call, and as good as a new point."""
+"""The cost of a kill at a rename, deletion or truncation in a new context, which is as good as a new point."""
 
 _SECOND_KILL = _Cost(is_deferred=True, amount=-1)
-"""Of a second kill at such a point. The first may have come while the file was empty, with nothing to lose."""
+"""The cost of a second kill at such a point. The first may have come while the file was empty, with nothing to lose."""
 
 _REPEAT_COST = 1
 """In service and in recovery, a point that only other profiles have hit loses a rank. Elsewhere it is a new state."""
@@ -89,40 +103,51 @@ _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
 
 _PASSES_TO_FORGET: Mapping[Crash, int] = {**dict.fromkeys((*CRASHES, *ERRORS), 6), "torn": 10}
-"""A bug may not show every time, least of all after a torn write, and an episode may miss its point."""
+"""How many retries must pass before a failure counts as fixed.
+
+A bug may not show every time, least of all after a torn write, and an episode may miss its point.
+"""
 
 _MAX_SEEN = 2000
-"""A program whose file names all differ has no end of points."""
+"""How many points are remembered. A program whose file names all differ has no end of points."""
 
 _FAILURES_PER_RANK = 3
 """A kind of crash that has failed at this many points probably fails anywhere, and loses a rank."""
 
+_RECOVERY_ONLY_SHARE = 1 / 2
+"""The share of repeated recoveries that aim at the best points that only a recovery has."""
+
+_UNPAIRED_SHARE = 1 / 3
+"""The share of the other recoveries that follow a crash at a random moment, instead of a crash at a point."""
+
 
 class Aim(Struct, frozen=True):
-    """Crash in this way at the first point that matches the pattern and is not skipped. `draw` seeds the episode.
-
-    If it `is_guess`, there may be no such point. If it `is_survey`, the nodes first serve for long, to show rare ones.
-    With a `first` point, the same kind of crash there precedes the one in the recovery. A retry names the
-    contexts of both points, whereas the sweep leaves out `skipped_contexts`.
-    """
+    """Crash in this way at the first point that matches the pattern and is not skipped."""
 
     crash: Crash
     pattern: str
     skipped: tuple[str, ...]
     draw: int
+    """The seed of the episode's own random choices, so that a retry can repeat them."""
     is_guess: bool = False
+    """Whether there may be no such point. The episode then gives up sooner."""
     is_survey: bool = False
+    """Whether the nodes first serve undisturbed for a long time, to reveal rare points."""
     first: str | None = None
+    """The point of an earlier crash of the same kind, which causes the recovery that this aim is for."""
     context: str | None = None
+    """In a retry, the context in which the point failed."""
     first_context: str | None = None
+    """In a retry, the context of the earlier crash."""
     skipped_contexts: ContextsByPoint = {}
+    """The contexts that were tried more often than others of their point."""
 
     def matches(self, point: str) -> bool:
         return point not in self.skipped and re.search(self.pattern, point) is not None
 
 
 class FailedPoint(Struct, frozen=True):
-    """A crash after which the run with that seed failed, last in that `campaign`.
+    """A crash after which a run failed. `seed` and `campaign` are those of the latest such run.
 
     A run with stress settings may reach points that others cannot. `passes` counts the retries that have not failed.
     A failure that was stored without a `context` is retried in any.
@@ -152,9 +177,14 @@ class FailedPoint(Struct, frozen=True):
 class Sweep(Struct):
     """What is known about the points of one system.
 
-    `hits` counts the crashes by profile, point and kind. `reachable` has the points of each activity, which is a
-    profile with certain settings, once an episode has run to its end. `seen` has those of all finished runs, and
-    `absent` those for which an activity has waited in vain. `surveyed` lists activities; see `Aim`.
+    An *activity* is a profile together with whether stress settings are on, since both decide which points occur.
+
+    - `hits`: the number of crashes, by profile, point and kind.
+    - `reachable`: the points of each activity. They are known once one of its episodes has run to its end.
+    - `failures`: the crashes after which a run failed, and which do not count as fixed yet.
+    - `seen`: the points of all finished runs.
+    - `absent`: the points for which each activity has waited in vain.
+    - `surveyed`: the activities that have had a survey (`Aim.is_survey`).
     """
 
     format: Literal[1] = 1
@@ -171,26 +201,35 @@ class Sweep(Struct):
 
         Once all are tried, look for the points that runs have seen elsewhere, and that no episode has hit.
         """
-        reachable = self.reachable.get(activity)
-        crashes = self._take_turns(profile, crashes, reachable or self.seen)
+        reachable = self.reachable.get(activity, [])
+        if crashes[0] in ERRORS:
+            crashes = self._select_neglected_errors(profile, crashes, reachable or self.seen)
         costs = {
             (point, crash): self._compute_cost(profile, activity, point, crash)
             for crash in crashes
-            for point in _list_targets(reachable or (), crash)
+            for point in _list_targets(reachable, crash)
         }
         if not costs:
             return self._guess(profile, activity, crashes, random)
-        best = min(costs.values())
-        if best.is_deferred and KILL in crashes and (strays := self._list_strays(activity)):
-            return Aim(KILL, ".", tuple(sorted(self._list_known(KILL) - strays)), random.getrandbits(32), is_guess=True)
-        crash = random.choice([crash for (_, crash), cost in costs.items() if cost == best])
-        aim = self._aim(profile, activity, crash, best, random)
-        absent = self.absent.get(activity, ())
-        is_guess = all(point in absent for point, kind in costs if kind == crash and aim.matches(point))
-        is_survey = profile == SERVICE and best.is_deferred and activity not in self.surveyed
+
+        lowest = min(costs.values())
+        has_tried_all = lowest.is_deferred
+        if has_tried_all and KILL in crashes:
+            strays = self._list_strays(activity)
+            if strays:
+                others = sorted(self._list_known(KILL) - strays)
+                return Aim(KILL, _ANY_POINT, tuple(others), random.getrandbits(32), is_guess=True)
+
+        crash = random.choice([kind for (_, kind), cost in costs.items() if cost == lowest])
+        max_rank = _LAST_RANK if has_tried_all else lowest.amount
+        aim = self._aim(profile, activity, crash, lowest, max_rank, random)
+
+        targets = {point for point, kind in costs if kind == crash and aim.matches(point)}
+        is_guess = targets.issubset(self.absent.get(activity, ()))
+        is_survey = profile == SERVICE and has_tried_all and activity not in self.surveyed
         aim = replace(aim, is_guess=is_guess, is_survey=is_survey)
         if profile == RECOVERY:
-            aim = self._pair(aim, random, is_repeat=best > _SECOND_KILL)
+            aim = self._add_first_crash(aim, random, is_repeat=lowest > _SECOND_KILL)
         return self._skip_tried_contexts(profile, activity, aim)
 
     def _skip_tried_contexts(self, profile: str, activity: str, aim: Aim) -> Aim:
@@ -199,70 +238,69 @@ class Sweep(Struct):
         skipped = {point: self.contexts.list_skipped(profile, activity, point, aim.crash) for point in points}
         return replace(aim, skipped_contexts=skipped)
 
-    def _pair(self, aim: Aim, random: Random, is_repeat: bool) -> Aim:
-        """Let most recoveries begin with a crash at a point of service.
+    def _add_first_crash(self, aim: Aim, random: Random, is_repeat: bool) -> Aim:
+        """Let most recoveries begin with a crash at a point of normal service.
 
-        There are too many pairs to try each. So half of the repeats go to the best points that only a recovery has.
+        There are too many pairs of points to try each. So once the aim would only repeat an earlier crash, it is often
+        replaced by a kill at one of the best points that only a recovery has.
         """
-        own = [point for point in self._list_survived(RECOVERY, KILL) if point not in self.hits.get(SERVICE, {})]
-        best = [point for point in own if not _rank(point, KILL)]
-        if is_repeat and best and random.random() < 1 / 2:
+        service_points = self.hits.get(SERVICE, {})
+        recovery_only = [point for point in self._list_survived(RECOVERY, KILL) if point not in service_points]
+        best = [point for point in recovery_only if _rank(point, KILL) == 0]
+        if is_repeat and best and random.random() < _RECOVERY_ONLY_SHARE:
             aim = Aim(KILL, format_exact_pattern(random.choice(best)), (), aim.draw)
-        elif random.random() < 1 / 3:
+        elif random.random() < _UNPAIRED_SHARE:
             return aim
-        firsts = self._list_survived(SERVICE, aim.crash)
-        return replace(aim, first=random.choice(firsts)) if firsts else aim
+
+        # The first crash must be harmless by itself, or the episode would only find a known bug again.
+        first_points = self._list_survived(SERVICE, aim.crash)
+        return replace(aim, first=random.choice(first_points)) if first_points else aim
 
     def choose_power_failure(self, profile: str, crashes: Sequence[Crash], random: Random) -> Aim | None:
         """Return the kind that was tried least at `FIRST_UPDATES`; None if one has failed there."""
         if not crashes or any(failure.point == FIRST_UPDATES for failure in self.failures):
             return None
         hits = self.hits.get(profile, {}).get(FIRST_UPDATES, {})
-        return Aim(min(crashes, key=lambda crash: hits.get(crash, 0)), FIRST_UPDATES, (), random.getrandbits(32))
+        least_tried = min(crashes, key=lambda crash: hits.get(crash, 0))
+        return Aim(least_tried, FIRST_UPDATES, (), random.getrandbits(32))
 
     def _list_survived(self, profile: str, crash: Crash) -> list[str]:
         """Return the points at which the profile has tried this kind of crash, and nothing has failed."""
         failed = {failure.point for failure in self.failures}
         return [point for point, hits in self.hits.get(profile, {}).items() if crash in hits and point not in failed]
 
-    def _take_turns(self, profile: str, crashes: Sequence[Crash], points: Sequence[str]) -> Sequence[Crash]:
-        """Of errors, return those whose calls have failed least often. Syncs would otherwise rarely get a turn."""
-        if crashes[0] not in ERRORS:
-            return crashes
-        tries = Counter[tuple[str, ...]]()
+    def _select_neglected_errors(self, profile: str, errors: Sequence[Crash], points: Sequence[str]) -> Sequence[Crash]:
+        """Return the errors whose calls have been made to fail least often. Syncs would otherwise rarely get a turn."""
+        tries_by_calls = Counter[tuple[str, ...]]()
         for hits in self.hits.get(profile, {}).values():
-            for crash in hits.keys() & ERRORS:
-                tries[ERRORS[crash].calls] += hits[crash]
-        possible = [crash for crash in crashes if _list_targets(points, crash)] or crashes
-        calls = min((ERRORS[crash].calls for crash in possible), key=lambda calls: tries[calls])
-        return [crash for crash in possible if ERRORS[crash].calls == calls]
+            for error in hits.keys() & ERRORS:
+                tries_by_calls[ERRORS[error].calls] += hits[error]
+        possible = [error for error in errors if _list_targets(points, error)] or errors
+        least_tried = min(possible, key=lambda error: tries_by_calls[ERRORS[error].calls])
+        return [error for error in possible if ERRORS[error].calls == ERRORS[least_tried].calls]
 
     def _guess(self, profile: str, activity: str, crashes: Sequence[Crash], random: Random) -> Aim:
-        """Aim at the best kind of point, but not at one that earlier runs never saw or that an episode has missed."""
+        """Return an aim for an activity without known points: the best rank that any earlier run has seen."""
         ranks = [(_rank(point, crash), crash) for crash in crashes for point in _list_targets(self.seen, crash)]
-        rank, crash = min(ranks, key=lambda pair: pair[0], default=(0, crashes[0]))
-        has_looked = activity in self.reachable
-        rank = _LAST_RANK if has_looked else rank
-        aim = self._aim(profile, activity, crash, _Cost(False, rank + _REPEAT_COST), random, rank)
-        return replace(aim, is_guess=has_looked or profile in self.hits)
+        max_rank, crash = min(ranks, key=lambda pair: pair[0], default=(0, crashes[0]))
+        has_missed = activity in self.reachable
+        if has_missed:  # an episode has run to its end without a suitable point, so take any
+            max_rank = _LAST_RANK
+        max_cost = _Cost(is_deferred=False, amount=max_rank + _REPEAT_COST)
+        aim = self._aim(profile, activity, crash, max_cost, max_rank, random)
+        return replace(aim, is_guess=has_missed or profile in self.hits)
 
-    def _aim(
-        self, profile: str, activity: str, crash: Crash, cost: _Cost, random: Random, rank: int | None = None
-    ) -> Aim:
-        """Return the aim at all points that cost no more than this, be they known or not."""
+    def _aim(self, profile: str, activity: str, crash: Crash, max_cost: _Cost, max_rank: int, random: Random) -> Aim:
+        """Return the aim at all points up to a rank, even unknown ones, except the known points that cost too much."""
         known = self._list_known(crash)
-        skipped = [point for point in known if self._compute_cost(profile, activity, point, crash) > cost]
-        rank = cost.amount if rank is None else rank
-        if crash in ERRORS:
-            pattern = f"^({'|'.join(f'before {call}' for call in ERRORS[crash].calls)}) "
-        else:
-            is_any = cost.is_deferred or rank >= _LAST_RANK
-            pattern = "." if is_any else f"^({'|'.join(dict.fromkeys(_RANKS[crash][: rank + 1]))}) "
-        return Aim(crash, pattern, tuple(sorted(skipped)), random.getrandbits(32))
+        skipped = [point for point in known if self._compute_cost(profile, activity, point, crash) > max_cost]
+        return Aim(crash, _build_pattern(crash, max_rank), tuple(sorted(skipped)), random.getrandbits(32))
 
     def _list_known(self, crash: Crash) -> set[str]:
-        groups = (self.seen, *self.reachable.values(), *self.hits.values(), [other.point for other in self.failures])
-        return {*_list_targets([point for group in groups for point in group], crash)}
+        """Return the targets for this kind of crash among all points that the sweep has heard of."""
+        failed = {failure.point for failure in self.failures}
+        points = failed.union(self.seen, *self.reachable.values(), *self.hits.values())
+        return set(_list_targets(points, crash))
 
     def _list_strays(self, activity: str) -> set[str]:
         """Return the points that no episode has hit or come to, and for which this activity has not waited yet."""
@@ -283,15 +321,16 @@ class Sweep(Struct):
             if tries < 2:
                 return _SECOND_KILL
 
-        if has_new_context:
+        if has_new_context:  # the earlier tries were at other calls, and count as one at most
             amount = rank + min(tries, 1)
         elif crash == "torn":  # what it leaves is random, so it is worth more tries
             amount = rank + tries
-        else:
+        else:  # the same crash probably leaves the same state again
             amount = rank + 2 * tries
         failed_points = {failure.point for failure in self.failures if failure.crash == crash}
         amount += len(failed_points) // _FAILURES_PER_RANK
-        if not hits and profile in (SERVICE, RECOVERY) and any(point in done for done in self.hits.values()):
+        is_hit_only_elsewhere = not hits and any(point in hit_points for hit_points in self.hits.values())
+        if is_hit_only_elsewhere and profile in (SERVICE, RECOVERY):
             amount += _REPEAT_COST
         if has_failed:  # a known failure ends the run, and would hide the points that are left
             amount += _FAILURE_COST
@@ -305,7 +344,7 @@ class Sweep(Struct):
         return any(failure.point == point and failure.crash in kinds for failure in self.failures)
 
     def note_hit(self, profile: str, activity: str, point: str, crash: Crash, passed: Collection[str]) -> None:
-        """Count a crash at the point. On the way there, the nodes `passed` others."""
+        """Count a crash at the point. `passed` has the other points that the nodes came to on the way."""
         hits = self.hits.setdefault(profile, {}).setdefault(point, {})
         hits[crash] = hits.get(crash, 0) + 1
         if activity in self.reachable:
@@ -330,6 +369,7 @@ class Sweep(Struct):
 
     def note_outcome(self, crash: FailedPoint, has_failed: bool) -> None:
         """Remember that the run failed after this crash, or forget an earlier failure that keeps passing."""
+        # The text names the profile, the point and the kind of crash, which together identify a failure.
         earlier = next((other for other in self.failures if str(other) == str(crash)), None)
         others = [other for other in self.failures if str(other) != str(crash)]
         if has_failed:
@@ -360,14 +400,32 @@ class Sweep(Struct):
 
 
 def _list_targets(points: Iterable[str], crash: Crash) -> list[str]:
-    """Return where this kind can hit a node that comes to these points. An error comes before one of its calls."""
+    """Return where this kind of crash can hit a node that comes to these points.
+
+    An error must come before a call that it can fail. So a node that passes `after write log` has `before write log`.
+    """
     if crash not in ERRORS:
         return [*points]
-    calls = [point.partition(" ")[2] for point in points]
-    return [f"before {call}" for call in dict.fromkeys(calls) if call.partition(" ")[0] in ERRORS[crash].calls]
+    operations = dict.fromkeys(point.partition(" ")[2] for point in points)  # such as `write log`
+    return [f"before {operation}" for operation in operations if operation.partition(" ")[0] in ERRORS[crash].calls]
+
+
+def _build_pattern(crash: Crash, max_rank: int) -> str:
+    """Return a pattern for the points up to a rank, such as `^(after syncdir|after sync) `."""
+    if crash in ERRORS:
+        beginnings = [f"before {call}" for call in ERRORS[crash].calls]
+    elif max_rank >= _LAST_RANK:
+        return _ANY_POINT
+    else:
+        beginnings = list(dict.fromkeys(_RANKS[crash][: max_rank + 1]))
+    return f"^({'|'.join(beginnings)}) "
 
 
 def _rank(point: str, crash: Crash) -> int:
+    """Return how promising this kind of crash is at the point. The best rank is 0."""
     if crash in ERRORS:
         return ERRORS[crash].rank
-    return next((rank for rank, start in enumerate(_RANKS[crash]) if re.match(f"{start} ", point)), _LAST_RANK)
+    for rank, beginning in enumerate(_RANKS[crash]):
+        if re.match(f"{beginning} ", point):
+            return rank
+    return _LAST_RANK

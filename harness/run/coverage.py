@@ -34,7 +34,8 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     if late := _list_nodes(results, KILLED_AFTER_S):
         advice = "if it needs longer, raise the limit, as in shutdown:timeout=30s"
         warnings["shutdown"] = f"{', '.join(late)} did not exit in time after SIGTERM, and was killed; {advice}"
-    if refused := sorted({*observations.absent, *(replaced := _list_nodes(results, REPLACED))}):
+    replaced = _list_nodes(results, REPLACED)
+    if refused := sorted({*observations.absent, *replaced}):
         nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
         warnings["damage"] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
     if observations.silent and results.faults:

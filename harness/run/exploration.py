@@ -38,7 +38,9 @@ from splitbrain.harness.systems.base import System
 from splitbrain.harness.workloads import WORKLOADS
 
 _POLL_S = 0.1
+
 _MIN_GUESS_S = 1.0
+"""The shortest wait for a point that may not exist."""
 
 
 class ExploredRounds:
@@ -86,27 +88,34 @@ class ExploredRounds:
         no_points = await cluster.describe_missing_points() if self._has_points else None
         self._situation = replace(self._situation, faults=[fault.fault.name for fault in faults], no_points=no_points)
         obstacle = profiles.find_obstacle(self._profile, self._situation)
-        cause = (
-            (await cluster.environment.find_obstacles()).get(Capability.DISK) if obstacle and not no_points else None
-        )
+        if not obstacle or no_points:
+            return obstacle
+        # A fault is missing. If the nodes lack the disk layer, say why.
+        cause = (await cluster.environment.find_obstacles()).get(Capability.DISK)
         return f"{obstacle}: {cause}" if cause else obstacle
 
     def choose_script(self, cluster: Cluster, patience_s: float) -> Script:
         test = self._test
         is_first = not self._began_ns
-        self._began_ns = cluster.environment.now_ns() or 1
+        self._began_ns = cluster.environment.now_ns() or 1  # never 0, which means that no episode has begun
         if self.substitutes.is_pending:
             return self.substitutes.choose_script()
         if is_first and test.behaviour_revision and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
-        self._aim = aim = self._choose_aim() if self._has_points else None
+
+        aim = self._choose_aim() if self._has_points else None
+        self._aim = aim
         if aim is not None and aim.is_survey:
             cluster.environment.spawn(self._survey(cluster))
-        steps = parse_scenario(self._create_episodes(cluster, patience_s).draw(self._profile, aim))
+
+        episodes = self._create_episodes(cluster, patience_s)
+        steps = parse_scenario(episodes.draw(self._profile, aim))
         if test.behaviour_revision and self._has_updates and not test.crashes_first_start:
             steps.insert(0, WaitForUpdate(self._update_limit_s))
         script = Script(steps, is_episode=bool(test.behaviour_revision))
-        return script if aim is None else replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
+        if aim is None:
+            return script
+        return replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
 
     async def choose_control_script(self, cluster: Cluster) -> Script | None:
         """Learn the points of the first start, and cut the power after it, unless the nodes have written nothing."""
@@ -116,16 +125,20 @@ class ExploredRounds:
         with self._memory.open() as sweep:
             sweep.reachable.setdefault(self._activity, sorted(passed))
             sweep.contexts.note_passed(self._activity, passed)
-            crashes = [crash for crash in self._crashes if crash != KILL and passed and self._has_updates]
+            has_data_to_lose = passed and self._has_updates
+            crashes = [crash for crash in self._crashes if crash != KILL] if has_data_to_lose else []
             retry = self._choose_retry(sweep, is_control=True)
             self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
+        if self._aim is None:
+            return None
         episodes = self._create_episodes(cluster, self._update_limit_s)
-        return Script(parse_scenario(episodes.lose_first_files(self._aim)), is_episode=True) if self._aim else None
+        return Script(parse_scenario(episodes.lose_first_files(self._aim)), is_episode=True)
 
     def _create_episodes(self, cluster: Cluster, patience_s: float) -> Episodes:
         random = self.random if self._aim is None else Random(self._aim.draw)
         # If there is another point of the kind that was reached, it is most likely in the same cycle of compaction.
-        guess_s = round(min(_MIN_GUESS_S + 2 * (self._longest_wait_s or _MIN_GUESS_S), SERVICE_WAIT_S), 1)
+        cycle_s = self._longest_wait_s or _MIN_GUESS_S
+        guess_s = round(min(_MIN_GUESS_S + 2 * cycle_s, SERVICE_WAIT_S), 1)
         losses = self._list_data_losses(cluster)
         return Episodes(self._situation, random, patience_s, self._power_failures, losses, self._restart_s, guess_s)
 
@@ -137,7 +150,8 @@ class ExploredRounds:
         with suppress(EnvironmentFailure):  # the episode reports it
             before = await points.count_contexts(environment.nodes)
             await environment.sleep(SURVEY_S)
-            passed = group_contexts(await points.count_contexts(environment.nodes) - before)
+            after = await points.count_contexts(environment.nodes)
+            passed = group_contexts(after - before)
             with self._memory.open() as sweep:
                 sweep.note_survey(self._activity, passed)
                 sweep.contexts.note_passed(self._activity, passed)
@@ -160,9 +174,15 @@ class ExploredRounds:
             return self._avoid_failures(sweep).choose(self._profile, self._activity, self._crashes, self.random)
 
     def _choose_retry(self, sweep: Sweep, is_control: bool) -> Aim | None:
-        due = [failure for failure in sweep.failures if self._is_due(failure) and failure.profile == self._profile]
-        possible = (failure for failure in due if self._has_time and self._is_stressed >= failure.is_stressed)
-        self._retry = next((failure for failure in possible if (failure.point == FIRST_UPDATES) == is_control), None)
+        """Return the aim of the next failed point that this episode can retry, if there is one."""
+
+        def can_retry(failure: FailedPoint) -> bool:
+            # The power failure after the first updates is played on the control, and nothing else is.
+            fits_cluster = (failure.point == FIRST_UPDATES) == is_control
+            lacks_stress = failure.is_stressed and not self._is_stressed
+            return self._is_due(failure) and failure.profile == self._profile and fits_cluster and not lacks_stress
+
+        self._retry = next(filter(can_retry, sweep.failures), None) if self._has_time else None
         self._hits_before_retry = self._hits
         return self._retry.aim if self._retry else None
 
@@ -179,7 +199,8 @@ class ExploredRounds:
         return is_new and failure.crash in (KILL, *self._power_failures, *ERRORS)
 
     def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
-        return replace(next(fault for fault in faults if fault.fault.name == spec.name), given=spec.given)
+        selected = next(fault for fault in faults if fault.fault.name == spec.name)
+        return replace(selected, given=spec.given)
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
         aim = self._aim
@@ -194,7 +215,8 @@ class ExploredRounds:
         if played.point is not None and played.miss is None:
             self._hits += 1
             self._misses = []
-            self._longest_wait_s = max(self._longest_wait_s or 0, (played.point.time_ns - self._began_ns) / 1e9)
+            wait_s = (played.point.time_ns - self._began_ns) / 1e9
+            self._longest_wait_s = max(self._longest_wait_s or 0, wait_s)
             self._note_hit(self._describe_crash(aim, played.point.name, played), played, has_failed)
         elif awaits_first_update(played.steps):
             has_crashed = not played.problem
@@ -261,24 +283,33 @@ class ExploredRounds:
         return self._has_time or is_untested or self.substitutes.is_pending
 
     def amend(self, results: Results) -> Results:
-        """Remember the run's points. Add the failed ones that it retried, and those that its campaign has yet to."""
-        assert self._test.explore
+        """Remember the run's points. Add the failed points that it retried, and those that are left to its campaign."""
         if results.points:
             with self._memory.open() as sweep:
                 sweep.note_seen(row.point for row in results.points)
-        situation = find_situation(self._test)
-        counts = Counter(self._retried)
-        requests = [
-            Request(POINT, name, True, count, f"{count} episodes aimed at it") for name, count in counts.items()
+
+        requests = list(results.requests)
+        for name, count in Counter(self._retried).items():
+            requests.append(Request(POINT, name, True, count, f"{count} episodes aimed at it"))
+        requests += [
+            Request(POINT, str(failure), True, skipped="it has failed before; run more seeds")
+            for failure in self._list_pending_retries()
         ]
-        for failure in self._memory.read().failures if self._campaign is not None else ():
-            is_wanted = failure.profile in profiles.list_requested(self._test.explore)
-            is_possible = is_wanted and not profiles.find_obstacle(failure.profile, situation)
-            if is_possible and self._is_due(failure) and str(failure) not in counts:
-                requests.append(Request(POINT, str(failure), True, skipped="it has failed before; run more seeds"))
-        return replace(
-            results, requests=[*results.requests, *requests], warnings={**results.warnings, **self._warnings}
-        )
+        return replace(results, requests=requests, warnings={**results.warnings, **self._warnings})
+
+    def _list_pending_retries(self) -> list[FailedPoint]:
+        """Return the failed points that other runs of the campaign could retry, and that this run did not."""
+        if self._campaign is None:
+            return []
+        assert self._test.explore
+        situation = find_situation(self._test)
+        requested = profiles.list_requested(self._test.explore)
+        possible = [profile for profile in requested if not profiles.find_obstacle(profile, situation)]
+        return [
+            failure
+            for failure in self._memory.read().failures
+            if failure.profile in possible and self._is_due(failure) and str(failure) not in self._retried
+        ]
 
     @property
     def _crashes(self) -> list[Crash]:
@@ -293,7 +324,9 @@ class ExploredRounds:
     @property
     def _has_updates(self) -> bool:
         workload = WORKLOADS.find(self._test.workload)
-        return not workload.calls or not {*workload.operation_names()} <= {*workload.reads}
+        if not workload.calls:  # its operations are unknown
+            return True
+        return any(name not in workload.reads for name in workload.operation_names())
 
     @property
     def _update_limit_s(self) -> float:
@@ -303,23 +336,27 @@ class ExploredRounds:
     @property
     def _power_failures(self) -> Mapping[str, str]:
         """The item for each kind of power failure, with the kind and the model of any that the user has named."""
+        if DiskFault.name not in self._situation.faults:
+            return {}
         named = [spec.given for spec in self._test.as_requested.nemesis if spec.name == DiskFault.name and spec.named]
         kinds = [str(given["kind"]) for given in named if given.get("kind") in POWER_FAILURES] or POWER_FAILURES
         model = {key: value for given in named for key, value in given.items() if key == MODEL}
-        items = {kind: format_fault(DiskFault.name, {"kind": kind, **model}) for kind in kinds}
-        return items if DiskFault.name in self._situation.faults else {}
+        return {kind: format_fault(DiskFault.name, {"kind": kind, **model}) for kind in kinds}
 
     def _list_data_losses(self, cluster: Cluster) -> list[str]:
-        """Return the items of `wipe` and `damage`, with the user's options but a target; none while a node is left."""
-        possible = () if cluster.damaged.absent else self._situation.select(*profiles.DATA_FAULTS)
+        """Return the items of `wipe` and `damage`, with all of the user's options except the target."""
+        if cluster.damaged.absent or cluster.damaged.unverified_nodes:
+            return []  # a node may not have recovered from an earlier loss, and a second loss could be too much
+        possible = self._situation.select(*profiles.DATA_FAULTS)
         return [
             format_fault(spec.name, {key: value for key, value in spec.given.items() if key != "target"})
             for spec in self._test.as_requested.nemesis
-            if spec.name in possible and not cluster.damaged.unverified_nodes
+            if spec.name in possible
         ]
 
     @property
     def _activity(self) -> str:
+        """What the nodes are doing, which decides the points that they come to. I/O errors hit normal service."""
         activity = profiles.SERVICE if self._profile == profiles.ERRORS else self._profile
         return f"{activity} with stress" if self._is_stressed else activity
 

@@ -53,7 +53,8 @@ class ViolationWatch:
     def poll(self) -> bool:
         """Return whether a violation has been seen. Calls are cheap, since most of them check nothing."""
         now = self._environment.now_ns
-        if self.seen_ns is None and (began_ns := now()) >= self._next_check_ns:
+        began_ns = now()
+        if self.seen_ns is None and began_ns >= self._next_check_ns:
             changed_keys = self._read_new_events()
             if self._has_crash() or self._has_violation(changed_keys):
                 self.seen_ns = now()
@@ -86,7 +87,9 @@ class ViolationWatch:
 
     def _has_violation(self, changed_keys: Sequence[Key]) -> bool:
         """Return whether the history of one of these keys is invalid, however it continues."""
-        for key in changed_keys if self._workload.is_prefix_closed else ():
+        if not self._workload.is_prefix_closed:
+            return False
+        for key in changed_keys:
             events = self._events_by_key[key]
             if is_due_for_check(len(events), self._checked_lengths.get(key, 0), _SHORT_EVENTS):
                 self._checked_lengths[key] = len(events)

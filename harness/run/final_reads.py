@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
-from itertools import cycle, filterfalse, takewhile
+from itertools import cycle, takewhile
 
 import msgspec
 
@@ -29,6 +29,9 @@ from splitbrain.harness.workloads.pace import Pace
 
 _MIN_RETRY_INTERVAL_S = 0.1
 """The minimum time between attempts to read unserved keys. Without it, a cluster that refuses at once is flooded."""
+
+_ONE_ATTEMPT = 0
+"""A deadline that has passed already, so that operations are tried once and not retried."""
 
 
 async def start_after_expected_exits(cluster: Cluster) -> None:
@@ -60,22 +63,29 @@ class FinalReads:
         began_ns = self._now_ns()
         await self._poll_exits()
         lost = await cluster.list_lost(cluster.list_required())
-        deadline_ns = 0 if lost else began_ns + int(self._test.recovery_limit_s * 1e9)
-        self._observations.unserved_under_lasting_faults = await self.request_all_keys(deadline_ns)
+        deadline_ns = _ONE_ATTEMPT if lost else began_ns + int(self._test.recovery_limit_s * 1e9)
+        unserved = await self.request_all_keys(deadline_ns)
+        self._observations.unserved_under_lasting_faults = unserved
         self._observations.lasting_end_ns = self._now_ns()
-        if self._observations.unserved_under_lasting_faults:
-            lost = await cluster.list_lost(cluster.list_required())
-            doubts = {
-                "all clients may belong to nodes that the lasting fault has cut off; use --concurrency 1n or more": (
-                    2 * self._test.concurrency < len(self._test.nodes)
-                ),
+        if unserved:
+            cluster.ledger.doubt_recovery(await self._find_lasting_doubt(), began_ns)
+
+    async def _find_lasting_doubt(self) -> str | None:
+        """Return why even a correct cluster might not serve under the lasting faults, if there is a reason."""
+        cluster = self._cluster
+        lost = await cluster.list_lost(cluster.list_required())
+        if 2 * self._test.concurrency < len(self._test.nodes):
+            return "all clients may belong to nodes that the lasting fault has cut off; use --concurrency 1n or more"
+        if not cluster.members.is_complete:
+            return (
                 "the lasting fault began during a membership change, and may have affected a majority of the members; "
-                "use more nodes": not cluster.members.is_complete,
-                "the lasting fault and the damaged nodes may be a majority": cluster.ledger.list_excused(RECOVERY),
-                f"{', '.join(lost)} had exited, so the lasting fault may have left no majority": lost,
-            }
-            reason = next((reason for reason, applies in doubts.items() if applies), None)
-            cluster.ledger.doubt_recovery(reason or self._describe_client_failure(), began_ns)
+                "use more nodes"
+            )
+        if cluster.ledger.list_excused(RECOVERY):
+            return "the lasting fault and the damaged nodes may be a majority"
+        if lost:
+            return f"{', '.join(lost)} had exited, so the lasting fault may have left no majority"
+        return self._describe_client_failure()
 
     async def check_healed(self, limit_s: float) -> None:
         """Record whether the healed cluster recovers within `limit_s`.
@@ -89,10 +99,10 @@ class FinalReads:
         exited = list[Node]()
         while True:
             problem = await cluster.wait_healthy(max(end_ns - self._now_ns(), 0) / 1e9)
-            if problem is None and (
-                down := [node for node in exited if not await cluster.environment.is_running(node)]
-            ):
-                problem = await self._describe_exits(down)
+            if problem is None:
+                still_down = [node for node in exited if not await cluster.environment.is_running(node)]
+                if still_down:
+                    problem = await self._describe_exits(still_down)
             self._observations.unrecovered = problem
             self._observations.absent = cluster.damaged.absent
             exited = await self._read_keys(end_ns, limit_s)
@@ -113,30 +123,49 @@ class FinalReads:
     async def _read_keys(self, end_ns: int, limit_s: float) -> list[Node]:
         """Read every key, and at every node. Return the nodes that should have stayed up meanwhile, but did not."""
         cluster = self._cluster
+        observations = self._observations
         began_ns = self._now_ns()
-        deadline_ns = end_ns
-        stranded = self._list_client_nodes() <= {*self._observations.absent}
-        if (attempts := cluster.environment.policy.min_final_attempts) is not None:
-            # An unhealthy cluster gets one attempt, since a node's exit may have ended the wait long before the limit.
-            reserve_ns = int(min(attempts * self._test.operation_timeout_s, limit_s) * 1e9)
-            deadline_ns = 0 if self._observations.unrecovered else max(0 if stranded else end_ns, began_ns + reserve_ns)
+        deadline_ns = self._choose_deadline_ns(began_ns, end_ns, limit_s)
         await self._poll_exits()
         exit_count = len(cluster.exits.seen)
-        self._observations.unserved = await self.request_all_keys(deadline_ns)
-        self._observations.final_end_ns = self._now_ns()
-        if self._observations.unrecovered is not None:
+
+        observations.unserved = await self.request_all_keys(deadline_ns)
+        observations.final_end_ns = self._now_ns()
+        if observations.unrecovered is not None:
             return []
-        if not self._observations.unserved and cluster.environment.policy.watches_exits:
-            self._observations.unrecovered = await self._ask_every_node(began_ns, deadline_ns, exit_count)
-        if self._observations.unserved or self._observations.unrecovered:
-            reason = "all clients belong to damaged nodes, which may refuse to work; use --concurrency 1n or more"
-            cluster.ledger.doubt_recovery(reason if stranded else self._describe_client_failure(), began_ns)
+        if not observations.unserved and cluster.environment.policy.watches_exits:
+            observations.unrecovered = await self._ask_every_node(began_ns, deadline_ns, exit_count)
+
+        if observations.unserved or observations.unrecovered:
+            cluster.ledger.doubt_recovery(self._find_client_doubt(), began_ns)
         elif self._test.consistency == EVENTUAL:
             reads = EachProcess(operations(Template(FINAL_READ, key) for key in self._list_keys()))
             await self._driver.drive(clients(After(cluster.system.convergence_s, reads)))
         else:
             await self.catch_up(self._test.recovery_limit_s, exit_count)
         return await self._poll_exits(exit_count)
+
+    def _choose_deadline_ns(self, began_ns: int, end_ns: int, limit_s: float) -> int:
+        """Return until when reads that start at `began_ns` are retried. The recovery limit runs out at `end_ns`."""
+        attempts = self._cluster.environment.policy.min_final_attempts
+        if attempts is None:
+            return end_ns
+        if self._observations.unrecovered:
+            # A node's exit may have ended the wait for a healthy cluster long before the limit.
+            return _ONE_ATTEMPT
+        # However late the cluster became healthy, clients get the time for a few attempts.
+        earliest_ns = began_ns + int(min(attempts * self._test.operation_timeout_s, limit_s) * 1e9)
+        return earliest_ns if self._are_clients_stranded() else max(end_ns, earliest_ns)
+
+    def _are_clients_stranded(self) -> bool:
+        """Return whether all clients belong to damaged nodes that do not work."""
+        return self._list_client_nodes().issubset(self._observations.absent)
+
+    def _find_client_doubt(self) -> str | None:
+        """Return why the clients, and not the healed cluster, may be to blame for failed reads."""
+        if self._are_clients_stranded():
+            return "all clients belong to damaged nodes, which may refuse to work; use --concurrency 1n or more"
+        return self._describe_client_failure()
 
     async def catch_up(self, limit_s: float, exit_count: int) -> None:
         """Let reads that may lag catch up, while the system has no excuse: no fault is active, and no node exits."""
@@ -167,7 +196,9 @@ class FinalReads:
         while unserved:
             began_ns = self._now_ns()
             generator = workload.final_generator(unserved, self._build_pace())
-            await self._driver.drive(self._restrict(generator, nodes) if (nodes := next(choices)) else generator)
+            if nodes := next(choices):
+                generator = self._restrict(generator, nodes)
+            await self._driver.drive(generator)
             unserved = workload.unserved(keys, recorder.events(first_index))
             if self._now_ns() >= deadline_ns or (unserved and await self._poll_exits(exit_count)):
                 return workload.starved(keys, recorder.events(first_index))
@@ -184,37 +215,50 @@ class FinalReads:
         vouches for the node.
         """
         cluster = self._cluster
-        keys = self._list_keys()[-1:]
+        absent = self._observations.absent
+        keys = self._list_keys()[-1:]  # one key is enough to show that a node serves
         first_index = len(self._recorder.events())
         shared = self._list_shared_operations()
         required = cluster.served_ns.keys() & cluster.list_required()
-        nodes = filterfalse(cluster.ledger.is_down, self._list_client_nodes().difference(self._observations.absent))
-        silent = sorted(nodes) if keys and (shared or not cluster.has_status) else []
+
+        def select_silent(nodes: Sequence[Node]) -> list[Node]:
+            return [node for node in nodes if cluster.served_ns.get(node, -1) < since_ns]
+
+        silent: list[Node] = []
+        if keys and (shared or not cluster.has_status):
+            present = self._list_client_nodes().difference(absent)
+            silent = sorted(node for node in present if not cluster.ledger.is_down(node))
         while True:
             began_ns = self._now_ns()
-            for node in [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]:
-                await self._driver.drive(
-                    self._restrict(self._workload.final_generator(keys, self._build_pace()), [node])
-                )
-            silent = [node for node in silent if cluster.served_ns.get(node, -1) < since_ns]
-            failed = [event for event in self._recorder.events(first_index) if event.f in shared]
-            asked = {self._find_node(event.process) for event in failed}
+            for node in select_silent(silent):
+                generator = self._workload.final_generator(keys, self._build_pace())
+                await self._driver.drive(self._restrict(generator, [node]))
+            silent = select_silent(silent)
+
+            # A silent node is broken only if it was asked for an operation that every node should serve.
+            attempts = [event for event in self._recorder.events(first_index) if event.f in shared]
+            asked = {self._find_node(event.process) for event in attempts}
             broken = [node for node in silent if node in required and node in asked]
             if not broken or self._now_ns() >= deadline_ns or await self._poll_exits(exit_count):
                 break
-            for thread, worker in enumerate(self._workers):
-                if self._find_node(thread) in broken:
-                    worker.close()  # the client may be stuck on a connection from before the faults
+            self._close_clients(broken)  # they may be stuck on connections from before the faults
             await self._pause_since(began_ns)
-        clientless = {down.node for down in cluster.ledger.downtime}.difference(
-            self._list_client_nodes(), self._observations.absent
-        )
-        self._observations.silent = [] if cluster.has_status or broken else sorted({*silent, *clientless})
-        if not broken:
-            return None
-        error = short(str(find_last_error([event for event in failed if self._find_node(event.process) in broken])))
+
+        disturbed = {down.node for down in cluster.ledger.downtime}
+        never_asked = disturbed.difference(self._list_client_nodes(), absent)
+        self._observations.silent = [] if cluster.has_status or broken else sorted({*silent, *never_asked})
+        return self._describe_broken(broken, attempts) if broken else None
+
+    def _close_clients(self, nodes: Collection[Node]) -> None:
+        for thread, worker in enumerate(self._workers):
+            if self._find_node(thread) in nodes:
+                worker.close()
+
+    def _describe_broken(self, nodes: Sequence[Node], attempts: Sequence[Event]) -> Problem:
+        own_attempts = [event for event in attempts if self._find_node(event.process) in nodes]
+        error = short(str(find_last_error(own_attempts)))
         message = (
-            f"the clients of {', '.join(broken)} succeeded before the faults, but no longer do; last error: {error}"
+            f"the clients of {', '.join(nodes)} succeeded before the faults, but no longer do; last error: {error}"
         )
         return Problem(message, "the clients of a node no longer succeed")
 
@@ -223,16 +267,19 @@ class FinalReads:
 
         That shows before the faults: some node's clients never succeed, or never with some operation.
         """
-        earlier = takewhile(lambda event: event.process != NEMESIS, self._recorder.events())
-        outcomes = {
-            (self._find_node(event.process), event.f, is_answer(event)) for event in earlier if event.type != "invoke"
-        }
-        answered = {(node, f) for node, f, is_answered in outcomes if is_answered}
-        serving = {node for node, _ in answered}
-        if len(serving) < 2 or serving != {node for node, _, _ in outcomes}:
+        before_faults = takewhile(lambda event: event.process != NEMESIS, self._recorder.events())
+        completions = [event for event in before_faults if event.type != "invoke"]
+        asked = {(self._find_node(event.process), event.f) for event in completions}
+        answered = {(self._find_node(event.process), event.f) for event in completions if is_answer(event)}
+
+        asked_nodes = {node for node, _ in asked}
+        serving_nodes = {node for node, _ in answered}
+        if len(serving_nodes) < 2 or serving_nodes != asked_nodes:
             return ()
-        common = {f for f, count in Counter(f for _, f in answered).items() if count > 1}
-        return {*common, *self._workload.reads} - {f for node, f, _ in outcomes if (node, f) not in answered}
+        node_counts = Counter(f for _, f in answered)
+        served_by_several = {f for f, count in node_counts.items() if count > 1}
+        refused_somewhere = {f for _, f in asked - answered}
+        return {*served_by_several, *self._workload.reads} - refused_somewhere
 
     def _restrict(self, generator: Generator, nodes: Collection[Node]) -> Generator:
         """Return the generator on the threads of these nodes' clients."""
@@ -243,7 +290,8 @@ class FinalReads:
         return {*self._test.nodes[: self._test.concurrency]}
 
     def _find_node(self, process: Process) -> Node:
-        return self._test.nodes[int(process) % self._test.concurrency % len(self._test.nodes)]
+        thread = int(process) % self._test.concurrency
+        return self._test.nodes[thread % len(self._test.nodes)]
 
     async def _poll_exits(self, count: int = 0) -> list[Node]:
         """Return the nodes that should run, but have exited after the first `count` exits."""
@@ -286,7 +334,12 @@ class _WhilePossible(msgspec.Struct, frozen=True):
 
     def next(self, context: Context) -> Step | None:
         step = self.generator.next(context)
-        return None if step is None or (step[0] is PENDING and not context.busy) else (step[0], _WhilePossible(step[1]))
+        if step is None:
+            return None
+        operation, rest = step
+        if operation is PENDING and not context.busy:  # no thread is busy, so the wait would never end
+            return None
+        return operation, _WhilePossible(rest)
 
     def update(self, context: Context, event: Event) -> Generator:
         return _WhilePossible(self.generator.update(context, event))

@@ -32,6 +32,7 @@ _READY_TIMEOUT_S = 10.0
 """How long a round waits for a leader, and then for the first answer to a client."""
 
 _ALL_NODES_TIMEOUT_S = 1.0
+"""How long the first round waits for the other nodes to answer. It is short, since followers may never answer."""
 
 MAX_INCOMPLETE_ROUNDS = 3
 """How many rounds a run tries, even after its time limit, while none has carried out every step."""
@@ -155,8 +156,9 @@ class RoundPlayer(msgspec.Struct, frozen=True):
         deadline_ns = environment.now_ns() + int(_READY_TIMEOUT_S * 1e9)
         while environment.now_ns() < deadline_ns and not any(map(is_answer, self.recorder.peek(first_index))):
             await environment.sleep(_POLL_S)
+
+        if first_index > 0:  # there have been faults already
+            return
         deadline_ns = environment.now_ns() + int(_ALL_NODES_TIMEOUT_S * 1e9)
-        while (
-            not first_index and environment.now_ns() < deadline_ns and len(self.cluster.served_ns) < self.client_nodes
-        ):
+        while environment.now_ns() < deadline_ns and len(self.cluster.served_ns) < self.client_nodes:
             await environment.sleep(_POLL_S)

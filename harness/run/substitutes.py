@@ -46,7 +46,7 @@ class SubstituteRounds:
         return series.aim_at(series.substitution.untried)
 
     def note_round(self, played: Played, is_complete: bool) -> None:
-        """Learn from any round of the run. It `is_complete` if it has tested the points that it reached."""
+        """Learn from any round of the run. A complete round has tested the points that it reached."""
         miss = played.miss
         if not self._stack:
             self.has_given_up = False
