@@ -77,18 +77,6 @@ class Blocking(msgspec.Struct, frozen=True):
     apart: bool = False
 
 
-LOOPS = "_loops"
-"""The attribute of an adapter that holds the event loops of its Python clients, once it has had any."""
-
-
-async def finish_clients(adapter: object, timeout_s: float) -> Blocking:
-    """Wait for the adapter's clients to close, and return which of their methods blocked the event loop."""
-    if (loops := vars(adapter).get(LOOPS)) is None:
-        return Blocking()
-    await loops.finish(timeout_s)
-    return Blocking(loops.blocking, loops.are_apart)
-
-
 class Client(Protocol):
     """The client of one process. It is opened once, and makes one call at a time."""
 

@@ -26,8 +26,6 @@ from functools import cached_property
 from inspect import isawaitable
 from typing import Any, Generic, TypeVar
 
-from splitbrain.harness.clients.base import LOOPS
-
 T = TypeVar("T")
 
 
@@ -462,9 +460,3 @@ class ClientLoops:
         waiting.end()
         self._shared.end()
         gc.set_threshold(*self._thresholds)
-
-
-def find_loops(adapter: object) -> ClientLoops:
-    """Return the event loops on which the clients of a run's adapter execute their coroutines."""
-    loops: ClientLoops = vars(adapter).get(LOOPS) or vars(adapter).setdefault(LOOPS, ClientLoops())
-    return loops

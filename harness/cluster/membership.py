@@ -20,6 +20,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
+from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.systems.support import ADD, REMOVE
 
 if TYPE_CHECKING:
@@ -321,9 +322,10 @@ async def _call_member_method(system: System, connections: Connections, method: 
     thread = ClientThread()
     call: Future[str | None] = thread.submit(run)
     thread.end()
-    if (await asyncio.wait([asyncio.wrap_future(call)], timeout=system.member_timeout_s))[0]:
+    done, _ = await asyncio.wait([asyncio.wrap_future(call)], timeout=system.member_timeout_s)
+    if done:
         return call.result()
-    _list_late_calls(system).append(call)
+    get_run_state(system).late_member_calls.append(call)
     return f"`{method}` of {node} did not return within {system.member_timeout_s:g} s, the adapter's `member_timeout_s`"
 
 
@@ -331,16 +333,13 @@ async def _wait_for_late_calls(system: System) -> bool:
     """Wait a while for the calls that have timed out, since they could undo the next change. Return whether all end."""
     import asyncio
 
-    calls = _list_late_calls(system)
+    calls = get_run_state(system).late_member_calls
+    if not calls:
+        return True
     limit_s = _MAX_WAITS_FOR_LATE_CALLS * system.member_timeout_s
-    have_ended = not calls or not (await asyncio.wait(map(asyncio.wrap_future, calls), timeout=limit_s))[1]
+    _, pending = await asyncio.wait(map(asyncio.wrap_future, calls), timeout=limit_s)
     calls.clear()
-    return have_ended
-
-
-def _list_late_calls(system: System) -> list[Future[str | None]]:
-    calls: list[Future[str | None]] = vars(system).setdefault("_late_member_calls", [])
-    return calls
+    return not pending
 
 
 def _describe_error(error: BaseException, system: System) -> str:

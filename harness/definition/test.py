@@ -42,7 +42,7 @@ from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, Timeouts
 from splitbrain.harness.safety.untrusted import CodeName, Count, Word
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System, is_simulated_program
-from splitbrain.harness.systems.run_state import SEED_ATTRIBUTE
+from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.systems.support import find_client_command, find_fixed_nodes
 from splitbrain.harness.version import VERSION
 from splitbrain.harness.workloads import WORKLOADS
@@ -277,14 +277,15 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     def new_system(self, clock_base: str = "monotonic") -> System:
         """Return a new adapter with the test's mutant, settings and workload calls. Raises `UsageError`."""
         system = self.system_class(mutant=self.mutant, clock_base=clock_base, tuning=self.settings())
-        vars(system)[SEED_ATTRIBUTE] = self.seed
+        get_run_state(system).seed = self.seed
         system.workload_calls = WORKLOADS.find(self.workload).calls
         if (command := self.client_command) is not None:
             from splitbrain.harness.clients.pool import ClientPool  # simulated runs need no asyncio
 
             system.client_process_pool = ClientPool(command, lambda: system.startup_timeout_s)
         if self.client_reports_leader:
-            vars(system)["has_leader"] = True
+            # Only this instance changes, since another test of the same adapter may have another client.
+            system.has_leader = True  # type: ignore[misc]
         return system
 
     def new_workload(self) -> Workload:

@@ -23,7 +23,7 @@ from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import find_ignored_checks
-from splitbrain.harness.systems.run_state import SEED_ATTRIBUTE
+from splitbrain.harness.systems.run_state import get_run_state
 from splitbrain.harness.workloads import WORKLOADS
 
 
@@ -82,8 +82,10 @@ def run_here(
 
 
 def _renew(test: Test, clock_base: str, directory: RunDirectory, say: Say, number: int) -> tuple[Environment, System]:
-    settle_timeouts(test, system := test.new_system(clock_base))
-    vars(system)[SEED_ATTRIBUTE] = f"{test.seed}/{number}"  # or every cluster would have the same torn writes
+    """Return the environment and the adapter for a further cluster of the same run."""
+    system = test.new_system(clock_base)
+    settle_timeouts(test, system)
+    get_run_state(system).seed = f"{test.seed}/{number}"  # or every cluster would have the same torn writes
     return create_environment(test, system, directory.path, say), system
 
 

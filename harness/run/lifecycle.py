@@ -8,7 +8,6 @@ from types import TracebackType
 
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
-from splitbrain.harness.clients.base import finish_clients
 from splitbrain.harness.environments.base import Deployment, Programs
 from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure
@@ -21,6 +20,7 @@ from splitbrain.harness.run.driver import Worker
 from splitbrain.harness.run.first_start import FirstStartCrash
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.program import find_programs
+from splitbrain.harness.systems.run_state import finish_clients
 
 
 async def start_nodes(session: Session) -> None:

@@ -13,7 +13,6 @@ from inspect import isawaitable, iscoroutine
 from typing import NamedTuple
 
 from splitbrain.harness.clients.base import Blocking, Client, Definite, Indefinite
-from splitbrain.harness.clients.threads import find_loops
 from splitbrain.harness.clients.wrapper import UserClient, is_timeout
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.real.tasks import run_in_thread
@@ -23,6 +22,7 @@ from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.systems.base import NodeStatus, System, format_error_location
+from splitbrain.harness.systems.run_state import find_loops
 
 PROGRAMMING_ERRORS = (TypeError, AttributeError, NameError, ImportError, KeyError, IndexError)
 

@@ -14,7 +14,6 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
-from splitbrain.harness.clients.base import finish_clients
 from splitbrain.harness.clients.wrapper import BrokenClients
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
@@ -32,6 +31,7 @@ from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.run_state import finish_clients
 from splitbrain.harness.workloads import WORKLOADS
 
 

@@ -1,10 +1,59 @@
-"""The run's seed for code that has only the adapter: real environments, and the built-in adapters themselves."""
+"""What the harness keeps on an adapter during a run, for code that is given only the adapter."""
 
+from __future__ import annotations
+
+from dataclasses import dataclass, field
 from random import Random
+from typing import TYPE_CHECKING, Protocol
 
-SEED_ATTRIBUTE = "_splitbrain_seed"  # a plain name could clash with one in a user's adapter
+from splitbrain.harness.clients.base import Blocking
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+    from splitbrain.harness.clients.threads import ClientLoops
 
 
-def create_random(system: object, stream: str) -> Random:
+@dataclass
+class RunState:
+    """The harness's own state for one instance of an adapter."""
+
+    seed: int | str = 0
+    """Decides the random choices of real environments, and of the built-in adapters."""
+    client_loops: ClientLoops | None = None
+    """The event loops of the adapter's Python clients, once it has had any."""
+    late_member_calls: list[Future[str | None]] = field(default_factory=list)
+    """The calls of `add_member` and `remove_member` that have timed out, and may still be running."""
+
+
+class HasRunState(Protocol):
+    @property
+    def _splitbrain_state(self) -> RunState: ...
+
+
+def get_run_state(system: HasRunState) -> RunState:
+    return system._splitbrain_state
+
+
+def create_random(system: HasRunState, stream: str) -> Random:
     """Return a generator that depends only on the seed of the adapter's run and on the name of the stream."""
-    return Random(f"{getattr(system, SEED_ATTRIBUTE, 0)}/{stream}")
+    return Random(f"{get_run_state(system).seed}/{stream}")
+
+
+def find_loops(system: HasRunState) -> ClientLoops:
+    """Return the event loops on which the adapter's clients execute their coroutines. The first call creates them."""
+    from splitbrain.harness.clients.threads import ClientLoops  # simulated runs need no asyncio
+
+    state = get_run_state(system)
+    if state.client_loops is None:
+        state.client_loops = ClientLoops()
+    return state.client_loops
+
+
+async def finish_clients(system: HasRunState, timeout_s: float) -> Blocking:
+    """Wait for the adapter's clients to close, and return which of their methods blocked the event loop."""
+    loops = get_run_state(system).client_loops
+    if loops is None:
+        return Blocking()
+    await loops.finish(timeout_s)
+    return Blocking(loops.blocking, loops.are_apart)

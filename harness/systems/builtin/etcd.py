@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from functools import partial
+from functools import cached_property, partial
 from http.client import HTTPConnection, HTTPException
+from random import Random
 from typing import ClassVar, TypeVar
 
 from msgspec import Struct, convert, field, json
@@ -143,10 +144,13 @@ class Etcd(InstalledSystem):
         leader = names.get(status.leader)
         return NodeStatus(leader == node.name, status.raft_term, leader, status.raft_index, members=(*names.values(),))
 
+    @cached_property
+    def _peer_random(self) -> Random:
+        return create_random(self, "peers")
+
     def _find_member(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> tuple[NodeLocation, _Member | None]:
         """Return another node that is up to date, and the member that it knows on `node`."""
-        random = vars(self).setdefault("_peer_random", create_random(self, "peers"))
-        peer = random.choice([other for other in nodes if other != node])
+        peer = self._peer_random.choice([other for other in nodes if other != node])
         _post(peer, "kv/range", _Range, key=b"members")  # a linearizable read, because the list of members is local
         members = _post(peer, "cluster/member/list", _Members).members
         return peer, next((member for member in members if _format_peer_url(node) in member.peer_urls), None)
