@@ -46,8 +46,10 @@ def is_answer(event: Event) -> bool:
     return event.process != NEMESIS and (event.type == "ok" or event.error in ANSWERS)
 
 
-COUNTED, GROWING = "counted", "growing"
-"""The kinds of versions: the number of updates of the register, or any number that grows with each update."""
+COUNTED = "counted"
+"""The kind of version that is the number of updates of the register."""
+GROWING = "growing"
+"""The kind of version that is any number that grows with each update."""
 
 
 class Versioned(NamedTuple):

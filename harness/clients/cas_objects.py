@@ -110,7 +110,12 @@ def _append(values: object, value: object) -> tuple[object, int]:
 
 def _poll(values: object, offset: int) -> tuple[object, object]:
     """Return (the unchanged log, its records from that offset on). A corrupt log is returned as its only record."""
-    stored = values if isinstance(values, list | tuple) else [values] if values else []
+    if isinstance(values, list | tuple):
+        stored = values
+    elif values:
+        stored = [values]
+    else:
+        stored = []
     return values, [[index, value] for index, value in enumerate(stored[offset:], offset)]
 
 

@@ -439,7 +439,8 @@ class ClientLoops:
         """
 
         def close_and_wait() -> None:
-            if isawaitable(result := close()):
+            result = close()
+            if isawaitable(result):
                 loop.submit(lambda: result).result()
 
         future = thread.submit(close_and_wait)

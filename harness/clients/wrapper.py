@@ -114,7 +114,8 @@ class UserClient:
         self._definite = definite
         self._loops = loops or ClientLoops()
         self._first_calls = first_calls or EarlyErrorDetector()
-        self._thread, self._loop = ClientThread(self._loops.wake_queue), self._loops.loop_for_new_client()
+        self._thread = ClientThread(self._loops.wake_queue)
+        self._loop = self._loops.loop_for_new_client()
         self._is_apart = self._loops.are_apart
         self._timer = ReplyTimer()
         self._client: object = None
@@ -183,7 +184,8 @@ class UserClient:
         try:
             if iscoroutinefunction(method):
                 return await self._await(operation, call, deadline_s)
-            self._thread.start(call, reply := Reply(inbox))
+            reply = Reply(inbox)
+            self._thread.start(call, reply)
             result = await self._timer.wait(reply, deadline_s)
             return await self._await(operation, lambda: result, deadline_s) if isawaitable(result) else result
         except asyncio.CancelledError as error:
@@ -226,7 +228,8 @@ class UserClient:
         """Forget the user's object, and prepare a new thread and event loop for the next one."""
         self._thread.end()
         self._client = None
-        self._thread, self._loop = ClientThread(self._loops.wake_queue), self._loops.loop_for_new_client()
+        self._thread = ClientThread(self._loops.wake_queue)
+        self._loop = self._loops.loop_for_new_client()
         self._is_apart = self._loops.are_apart
 
 
@@ -243,7 +246,11 @@ def _discard_client(creation: Future[Any]) -> object:
 
 def _require_json(result: object) -> object:
     """Return the result unchanged. Raises `UnrecordableResult` if it cannot be encoded as JSON."""
-    value = result.value if isinstance(result, Versioned) else result.actual if isinstance(result, Mismatch) else result
+    value: object = result
+    if isinstance(result, Versioned):
+        value = result.value
+    elif isinstance(result, Mismatch):
+        value = result.actual
     try:
         msgspec.json.encode(value)
     except Exception as error:

@@ -101,26 +101,27 @@ class Cluster(LiveNodes):
         Gives up at once if a node has exited for good: no fault has been injected yet, so it would again. `diagnose`
         is called with each problem on the way. It may raise an exception, or return a more exact description.
         """
-        began_ns = self.environment.now_ns()
-        for attempt in (self._check_health,) if self.environment.is_formed else (self._join, self._check_health):
+        environment = self.environment
+        began_ns = environment.now_ns()
+        stages = [self._check_health] if environment.is_formed else [self._join, self._check_health]
+        for attempt in stages:
             while (problem := await attempt()) is not None:
-                if (exits := await self._describe_exits()) and not await self.environment.restart_exited(
-                    self.environment.nodes, is_startup=True
-                ):
-                    return f"the cluster did not form: {'; '.join([*exits, *await self._find_daemon_hints()])}"
+                exits = await self._describe_exits()
+                if exits and not await environment.restart_exited(environment.nodes, is_startup=True):
+                    hints = await self._find_daemon_hints()
+                    return f"the cluster did not form: {'; '.join([*exits, *hints])}"
                 diagnosis = await diagnose(problem) if diagnose is not None else None
-                if self.environment.now_ns() - began_ns >= limit_s * 1e9:
-                    if isinstance(self.environment, Deployment) and self.environment.abandon_jobs():
+                if environment.now_ns() - began_ns >= limit_s * 1e9:
+                    if isinstance(environment, Deployment) and environment.abandon_jobs():
                         continue
-                    details = [
-                        diagnosis or problem,
-                        *([] if diagnose else await self._describe_first_wrong_address()),
-                        *await self.describe_last_output(self.environment.nodes, "last printed"),
-                        *await self._describe_status_timeouts(),
-                        f"if it needs longer, raise {describe_setting('startup_timeout')}",
-                    ]
+                    details = [diagnosis or problem]
+                    if diagnose is None:
+                        details += await self._describe_first_wrong_address()
+                    details += await self.describe_last_output(environment.nodes, "last printed")
+                    details += await self._describe_status_timeouts()
+                    details.append(f"if it needs longer, raise {describe_setting('startup_timeout')}")
                     return f"the cluster did not form within {limit_s:g} s: {'; '.join(details)}"
-                await self.environment.sleep(_POLL_S)
+                await environment.sleep(_POLL_S)
         return None
 
     async def _join(self) -> str | None:
@@ -159,7 +160,8 @@ class Cluster(LiveNodes):
         patient_until_ns = self.environment.now_ns() + int(PATIENCE_S * 1e9)
 
         def find_problem(absent: Collection[Node]) -> str | None:
-            damaged.absent, others = absent, {node: status for node, status in statuses.items() if node not in absent}
+            damaged.absent = absent
+            others = {node: status for node, status in statuses.items() if node not in absent}
             required = [node for node in nodes if node not in absent]
             return self.system.problem(required, others) or _find_lagging_nodes(others, target_by_term)
 
@@ -216,15 +218,14 @@ class Cluster(LiveNodes):
     async def _describe_status_timeouts(self) -> list[Problem]:
         """Return a hint if `status` timed out or failed on any node. It has no rule, so it changes no signature."""
         nodes = ", ".join(await self.environment.call_adapter(_list_status_timeouts, self.system))
-        limit_s = self.system.status_timeout_s
-        hint = (
-            f"`status` timed out on {nodes} (the limit is {limit_s:g} s, set by {describe_setting('status_timeout')})"
-        )
+        if nodes:
+            limit = f"the limit is {self.system.status_timeout_s:g} s, set by {describe_setting('status_timeout')}"
+            return [Problem(f"`status` timed out on {nodes} ({limit})", rule="")]
         pool = self.system.client_process_pool
-        problems = (
-            [f"the client's `status` of {node} {text}" for node, text in pool.status_problems.items()] if pool else []
-        )
-        return [Problem(text, rule="") for text in ([hint] if nodes else problems[:1])]
+        if pool and pool.status_problems:
+            node, problem = next(iter(pool.status_problems.items()))
+            return [Problem(f"the client's `status` of {node} {problem}", rule="")]
+        return []
 
     async def _describe_exits(self) -> list[Problem]:
         """Return which nodes' processes have ended, with the last lines of their logs."""

@@ -69,7 +69,8 @@ class CustomFaults:
         self._pending[name, node] = _Pending()
         if name in self._crashing:
             await self._hold(name, node)
-        if isinstance(result := await self._call(name, "start", node), SkipFault):
+        result = await self._call(name, "start", node)
+        if isinstance(result, SkipFault):
             await self._end(name, node)
         return result
 
@@ -161,9 +162,8 @@ class CustomFaults:
             hold.mark_started = self.supervisor.record_shutdown(node)
         was_running, was_killed = await self._cluster.stop(node, *arguments)
         if was_killed:
-            self._environment.say(
-                outcome := f"{node} did not exit within {arguments[0]:g} s of SIGTERM, and was killed"
-            )
+            outcome = f"{node} did not exit within {arguments[0]:g} s of SIGTERM, and was killed"
+            self._environment.say(outcome)
             return outcome
         return f"stopped {node}" if was_running else None
 

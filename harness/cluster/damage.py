@@ -31,7 +31,8 @@ class DamagedNodes:
         self._cluster = cluster
         self._environment = cluster.environment
         self._system = cluster.system
-        self._members, members.on_replaced = members, self._forget
+        self._members = members
+        members.on_replaced = self._forget
         self._targets: dict[Node, int | None] = {}
         """The index that each node's log must reach. It is known once all other nodes have reported theirs."""
         self._caught_up: set[Node] = set()
@@ -89,7 +90,8 @@ class DamagedNodes:
                 nodes = await cluster.on_all(environment.nodes, cluster.observe_node)
                 running = [name for name, seen in nodes.items() if seen.pid is not None and not seen.paused]
                 asked = [name for name in running if node in running and name not in cluster.list_unreachable()]
-                self.observe(nodes, statuses := await cluster.statuses(asked))
+                statuses = await cluster.statuses(asked)
+                self.observe(nodes, statuses)
                 # If nodes report no log index, there is no need to hear from those that are down.
                 has_no_index = len(statuses) > 1 and not any(status.last for status in statuses.values())
                 is_ready = node in self._caught_up or (has_no_index and self._is_serving(statuses.get(node), 0))

@@ -27,6 +27,8 @@ class Leadership:
             # Without terms, only the order in which the claims began and ended tells a new leader from a deposed one.
             is_news = node not in self._claimants or self._leader not in self._claimants
             if self._leader is None or claims[node] > self._term or (claims[node] == self._term and is_news):
-                self.failovers += self._leader not in (None, node)
-                self._leader, self._term = node, claims[node]
+                if self._leader not in (None, node):
+                    self.failovers += 1
+                self._leader = node
+                self._term = claims[node]
             self._claimants.add(node)

@@ -37,10 +37,11 @@ class Downtime(msgspec.Struct):
 class Excuse(msgspec.Struct, kw_only=True):
     """A period in which a failure of the `checks` is not held against the node or, without one, against the cluster.
 
-    It lasts `until` something has happened, and at most as long as the run. Unless it `is_certain`, the failure makes
-    the verdict unknown. `output` is the range of bytes that the node printed meanwhile, without an end if that is the
-    end of the log. `used_by` names the checks that would have failed without it. If it has `signals`, it covers
-    no other crash signal.
+    - `until`: the event that ends the period. It lasts at most as long as the run.
+    - `is_certain`: whether a correct system may fail so. If that is uncertain, the failure makes the verdict unknown.
+    - `output`: the range of bytes that the node printed meanwhile, without an end if that is the end of the log.
+    - `used_by`: the checks that would have failed without the excuse.
+    - `signals`: if given, the only crash signals that it covers.
     """
 
     node: Node | None
@@ -123,7 +124,8 @@ class DisruptionLedger:
         await self._exits.poll_node(node)
         printed = await self._machines.count_printed_bytes(node)
         for excuse in ending:
-            excuse.end, excuse.output = end, (excuse.output[0], printed)
+            excuse.end = end
+            excuse.output = (excuse.output[0], printed)
         return any(seen.node == node and seen.latest_ns / 1e9 >= ending[0].begin for seen in self._exits.seen)
 
     def retract(self, node: Node, until: str) -> None:

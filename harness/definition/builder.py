@@ -104,8 +104,10 @@ def define(
     )
     test = _apply_timeout_options(test, test_options)
     test = test if scenario is None else with_scenario(test, scenario)
-    test = test if schedule is None else with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
-    require_named(test := validate_test(test, runs_own_code=True))
+    if schedule is not None:
+        test = with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
+    test = validate_test(test, runs_own_code=True)
+    require_named(test)
     return apply_profile(test)
 
 
@@ -133,7 +135,12 @@ def select_workload(system: type[System], named: str | None, offered: Collection
     if offered is None:
         return named or system.workloads[0]
     is_declared = declares(system, "workloads")
-    names = [named] if named else system.workloads if is_declared else ["cas-register", *WORKLOADS]
+    if named:
+        names = [named]
+    elif is_declared:
+        names = [*system.workloads]
+    else:
+        names = ["cas-register", *WORKLOADS]
     possible = next((name for name in names if {*WORKLOADS.find(name).calls} <= {*offered}), None)
     is_emulated = named and {*offered} >= {"read", "cas"} and {*WORKLOADS.find(named).calls} <= {*offered, *TRANSITIONS}
     if possible is None and not (is_declared or is_emulated):

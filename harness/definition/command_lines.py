@@ -33,8 +33,12 @@ def sensitive_settings(test: RecordedTest | options.Settings) -> dict[str, objec
 
 def user_code_flags(system: str, workload: str) -> list[str]:
     """Return the shell-quoted `--system` and `--workload` flags for code outside the installed packages, if any."""
-    flags = [f"{find_system_flag(system)} {shell(system)}"] if SYSTEMS.is_user_code(system) else []
-    return [*flags, *([f"--workload {shell(workload)}"] if WORKLOADS.is_user_code(workload) else [])]
+    flags = []
+    if SYSTEMS.is_user_code(system):
+        flags.append(f"{find_system_flag(system)} {shell(system)}")
+    if WORKLOADS.is_user_code(workload):
+        flags.append(f"--workload {shell(workload)}")
+    return flags
 
 
 def list_confirmations(test: RecordedTest) -> list[str]:

@@ -46,11 +46,14 @@ MIXED_RATES: Final = (10.0, 30.0, 100.0)
 class Option(msgspec.Struct, frozen=True):
     """The declaration of one option: its help text and its valid values.
 
-    An `axis` may have several values in a campaign, separated by commas unless a value itself `has_commas`. The option
-    applies only to the listed `environments`, or to all if none is listed. `minimum` and `maximum` bound a number;
-    without `minimum` it must be greater than 0. `parse` raises `UsageError` for an invalid string. `word` is a keyword
-    that is accepted in place of a number. An option that `is_sensitive` is never taken from a record.
-    `name`, `kind` and `default` are copied from the annotated field.
+    - `axis`: whether a campaign may give it several values, which are separated by commas.
+    - `has_commas`: whether a single value may contain commas, which then do not separate values.
+    - `environments`: where it applies; everywhere if none is listed.
+    - `minimum`, `maximum`: the bounds of a number. Without a minimum, the number must be greater than 0.
+    - `parse`: raises `UsageError` for an invalid string.
+    - `word`: a keyword that is accepted in place of a number.
+    - `is_sensitive`: whether its value must never be taken from a stored record.
+    - `name`, `kind`, `default`: copied from the annotated field.
     """
 
     help: str
@@ -128,7 +131,9 @@ def parse_concurrency(text: str, nodes: int = 1) -> int:
 def _validate_nemesis(text: str) -> None:
     """Raise `UsageError` if the value of `--nemesis` is malformed or has an interval that is out of range."""
     # `explore` may be a custom fault, so such a list is validated only with the adapter.
-    for spec in () if is_exploring(text) else parse_nemesis(text, 1.0, custom=None):
+    if is_exploring(text):
+        return
+    for spec in parse_nemesis(text, 1.0, custom=None):
         if not MIN_INTERVAL_S <= spec.interval_s <= MAX_SECONDS:
             problem = f"interval={spec.interval_s:g} must be from {MIN_INTERVAL_S:g} to {MAX_SECONDS:g}"
             raise UsageError(f"--nemesis {short(text)}: {problem}")
@@ -390,7 +395,8 @@ def to_arguments(values: Mapping[str, object]) -> list[str]:
     """Return the command-line words for these options, in the order of the table."""
     arguments: list[str] = []
     for name, option in OPTIONS.items():
-        if not is_omitted(name, value := values.get(name)):
+        value = values.get(name)
+        if not is_omitted(name, value):
             flag = find_system_flag(str(value)) if name == "system" else option.flag
             arguments += [flag] if value is True else [flag, format_value(value)]
     return arguments

@@ -149,8 +149,10 @@ def draw_faults(
     preset: Preset, specs: Sequence[NemesisSpec], settings: Settings, random: Random
 ) -> tuple[NemesisSpec, ...]:
     """Return the faults with the options of the preset. `settings` are all those that the nodes will run with."""
-    for choices in (*preset.faults, *([_LEASE_CLOCKS] if settings.get("reads") == "lease" else [])):
+    for choices in preset.faults:
         specs = _draw_one(choices, specs, random)
+    if settings.get("reads") == "lease":
+        specs = _draw_one(_LEASE_CLOCKS, specs, random)
     return tuple(specs)
 
 
@@ -182,4 +184,5 @@ def describe_profile(name: str, specs: Sequence[NemesisSpec]) -> str:
     """Return a line that names the preset, or the profile of `explore`, and the faults whose options were drawn."""
     kind = "preset" if any(name == preset.name for preset in PRESETS) else "profile"
     drawn = ", ".join(format_spec(spec) for spec in specs if spec.is_drawn)
-    return f"this seed has the {kind} {name}{drawn and f', with {drawn}'}"
+    line = f"this seed has the {kind} {name}"
+    return f"{line}, with {drawn}" if drawn else line

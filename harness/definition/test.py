@@ -128,10 +128,13 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     @property
     def name(self) -> str:
         """The name under which runs of this test are stored."""
-        system = [] if self.system == OPTIONS["system"].default else [_format_file_label(self.system)]
-        return "-".join(
-            [_format_file_label(self.workload), *system, self.environment, *([self.mutant] if self.mutant else [])]
-        )
+        parts = [_format_file_label(self.workload)]
+        if self.system != OPTIONS["system"].default:
+            parts.append(_format_file_label(self.system))
+        parts.append(self.environment)
+        if self.mutant:
+            parts.append(self.mutant)
+        return "-".join(parts)
 
     @property
     def disk_megabytes(self) -> int | None:
@@ -201,21 +204,22 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     @property
     def names_points(self) -> bool:
         """Whether a fault or a step of the user waits for a crash point."""
-        return any(AT in spec.given for spec in self.nemesis) or any(
-            [
-                *(AT in window.asked for window in self.schedule or ()),
-                *(type(step) is WaitForPoint for step in self.steps),
-            ]
+        return (
+            any(AT in spec.given for spec in self.nemesis)
+            or any(type(step) is WaitForPoint for step in self.steps)
+            or any(AT in window.asked for window in self.schedule or ())
         )
 
     @property
     def disk_layer_request(self) -> str | None:
         """What the user has asked for that only the disk layer can do, if anything."""
-        specs = (*self.nemesis, *list_specs(steps := self.steps))
+        steps = self.steps
+        specs = (*self.nemesis, *list_specs(steps))
         requests: list[Mapping[str, object]] = [spec.given for spec in specs if spec.name == DiskFault.name]
         requests += [window.asked for window in self.schedule or () if window.fault == DiskFault.name]
-        if option := next((name for name in ERROR_OPTIONS for request in requests if name in request), None):
-            return f"disk errors with {option}="
+        for option in ERROR_OPTIONS:
+            if any(option in request for request in requests):
+                return f"disk errors with {option}="
         if awaits_first_update(steps):
             return "lost files of the first start"
         return "crash points" if self.names_points else None
@@ -246,9 +250,12 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
     def select_layers(self, system: System | type[System]) -> frozenset[str]:
         """Return the layers that inject the test's faults. Exploration gets them without naming their faults."""
-        wanted = "clock" if self.profile == profiles.MIX else "disk" if self.profile else None
+        layers = select_layers(system, self.clock, self.nemesis)
+        if not self.profile:
+            return layers
+        wanted = "clock" if self.profile == profiles.MIX else "disk"
         is_added = wanted in list_unsupported(system, self.clock) and any(spec.name == wanted for spec in self.nemesis)
-        return select_layers(system, self.clock, self.nemesis) | ({str(wanted)} if is_added else set())
+        return layers | {wanted} if is_added else layers
 
     @property
     def steps(self) -> list[Step]:

@@ -68,7 +68,8 @@ def validate_test(test: Test, *, runs_own_code: bool = False) -> Test:
         errors += _find_support_problems(test)
     if not errors and test.scenario is not UNSET:
         errors += islice(_find_scenario_problems(test, test.scenario, custom), 1)
-    errors += _find_exploration_problems(test, custom) if not errors else []
+    if not errors:
+        errors += _find_exploration_problems(test, custom)
     errors += [problem for window in test.schedule or () for problem in _find_window_problems(window, test.nodes)]
     if errors:
         raise UsageError("; ".join(errors))
@@ -88,9 +89,12 @@ def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> It
     if test.profile not in (None, *profiles.PROFILES):
         yield f"swarm: unknown profile {short(str(test.profile))}"
     requested = profiles.list_requested(test.explore)
-    for spec in test.as_requested.nemesis if profiles.MIX not in requested else ():
-        if spec.named and not any(_applies_to_episodes(spec, name) for name in requested if name != profiles.LOAD):
-            yield f"--nemesis {short(format_nemesis([spec]))}: only the profile mix injects it; add mix, or omit it"
+    if profiles.MIX not in requested:
+        with_episodes = [name for name in requested if name != profiles.LOAD]
+        for spec in test.as_requested.nemesis:
+            if spec.named and not any(_applies_to_episodes(spec, name) for name in with_episodes):
+                item = short(format_nemesis([spec]))
+                yield f"--nemesis {item}: only the profile mix injects it; add mix, or omit it"
     if custom is not None:
         yield from profiles.find_name_problems(test.explore, [*FAULTS, *custom])
         system = test.system_class
@@ -133,7 +137,8 @@ def _find_support_problems(test: Test) -> list[str]:
         )
     if test.workload in WORKLOADS and not (is_up_to_client or is_served(workload, system.workloads)):
         errors.append(f"--workload {workload.name}: {system.name} serves {', '.join(system.workloads)}")
-    if unknown := {op.f for op in test.operations or ()}.difference(known := workload.operation_names()):
+    known = workload.operation_names()
+    if unknown := {op.f for op in test.operations or ()}.difference(known):
         errors.append(f"operations: {workload.name} has no {short(min(unknown))}; choose from {', '.join(known)}")
     requests = [*(spec.given for spec in test.nemesis), *(window.asked for window in test.schedule or ())]
     if any(MODEL in request for request in requests) and Capability.DISK not in system.lacks:
@@ -157,10 +162,9 @@ def _find_number_problems(test: Test) -> list[str]:
     values = {name: value for name in names if (value := getattr(test, name)) is not UNSET}
     out_of_range = [(name, value) for name, value in values.items() if not 0 < value <= MAX_SECONDS]
     errors = [f"{name} {value:g}: must be greater than 0 and at most {MAX_SECONDS:g}" for name, value in out_of_range]
-    return [
-        *errors,
-        *([] if 0 <= test.writers <= MIN_WRITERS else [f"writers {test.writers:g}: must be 0 to {MIN_WRITERS}"]),
-    ]
+    if not 0 <= test.writers <= MIN_WRITERS:
+        errors.append(f"writers {test.writers:g}: must be 0 to {MIN_WRITERS}")
+    return errors
 
 
 def find_seed_problems(seed: int) -> list[str]:

@@ -124,7 +124,10 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
         if problem := next(filter(None, (find_trigger_problem(cls, request[key], key) for key in triggers)), None):
             return problem
         for choice, options in cls.choices.items():
-            if request.get(choice) not in [*options, *([SOURCE] if triggers and choice == cls.aim() else [])]:
+            allowed = [*options]
+            if triggers and choice == cls.aim():
+                allowed.append(SOURCE)
+            if request.get(choice) not in allowed:
                 return f"{choice} must be one of {', '.join(options)}"
         known = {"draw", *TRIGGERS, NODES, *cls.choices, *cls.parameters, *cls.text_parameters}
         if unknown := [name for name in request if name not in known]:

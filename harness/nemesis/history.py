@@ -220,21 +220,26 @@ def recorded_faults(events: Iterable[Event]) -> list[RecordedFault]:
 
 def find_failed_attempts(events: Iterable[Event]) -> list[tuple[str, Skipped]]:
     """Return the name and the outcome of each fault that was skipped only after an attempt."""
-    return [
-        (invocation.f.partition("-")[2], outcome)
-        for invocation, completion in _pair_operations(events)
-        if isinstance(outcome := parse_outcome(completion), Skipped) and outcome.resolved is not UNSET
-    ]
+    attempts = []
+    for invocation, completion in _pair_operations(events):
+        outcome = parse_outcome(completion)
+        if isinstance(outcome, Skipped) and outcome.resolved is not UNSET:
+            name = invocation.f.partition("-")[2]
+            attempts.append((name, outcome))
+    return attempts
 
 
 def find_skip_reasons(events: Iterable[Event]) -> dict[str, str]:
     """Return why each fault was skipped when it last was."""
-    return {
-        name: outcome.reason
-        for invocation, completion in _pair_operations(events)
-        if invocation.f == start_operation(name := invocation.f.partition("-")[2])
-        and isinstance(outcome := parse_outcome(completion), Skipped)
-    }
+    reasons = {}
+    for invocation, completion in _pair_operations(events):
+        name = invocation.f.partition("-")[2]
+        if invocation.f != start_operation(name):
+            continue
+        outcome = parse_outcome(completion)
+        if isinstance(outcome, Skipped):
+            reasons[name] = outcome.reason
+    return reasons
 
 
 def extract_request(invocation: Event) -> dict[str, object]:

@@ -133,7 +133,8 @@ class ClientImpact:
                 self._types.append("info")
             else:
                 index = pending.pop(event.process)
-                self._ends[index], self._types[index] = event.time, event.type
+                self._ends[index] = event.time
+                self._types[index] = event.type
         durations = [end - begin for begin, end in zip(self._begins, self._ends, strict=True)]
         self._longest_ns = max(durations, default=0)
         median_ns = median(

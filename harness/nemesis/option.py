@@ -327,7 +327,8 @@ def format_nemesis(specs: Sequence[NemesisSpec], exploration: Exploration | None
     items = [
         format_spec(spec) if spec.named else f"{every}:{_INTERVAL}={format_number(spec.interval_s)}" for spec in specs
     ]
-    items += [f"-{name}" for name in exploration.excluded] if exploration else []
+    if exploration:
+        items += [f"-{name}" for name in exploration.excluded]
     return ",".join(dict.fromkeys(items)) or NONE
 
 

@@ -139,7 +139,8 @@ class ScenarioPlayer:
 
         If a step fails, the later ones are skipped.
         """
-        self._roles, self._played = dict(roles), Played(list(script.steps))
+        self._roles = dict(roles)
+        self._played = Played(list(script.steps))
         trigger = None
         previous_began_ns = self._environment.now_ns()
         for index in range(len(script.steps)):
@@ -302,13 +303,18 @@ class ScenarioPlayer:
         if trigger is not None:
             request[AT if trigger.point else ON] = trigger.kind  # so that the schedule says what the fault followed
         deadline_ns = self._deadline_ns(MAX_EXTENSION_S)
-        while isinstance(outcome := (await self._nemesis.start(name, request, trigger=trigger)).value, Skipped):
+        while True:
+            completion = await self._nemesis.start(name, request, trigger=trigger)
+            outcome = completion.value
+            if not isinstance(outcome, Skipped):
+                break
             if not await self._pause_before(deadline_ns):
                 raise _StepFailedError(f"{name} could not be started: {outcome.reason}")
         self._active.append(name)
         if not isinstance(outcome, Begun):
             raise _StepFailedError(f"{name} could not be applied")
-        self._begun, self._played.point = outcome, outcome.point or self._played.point
+        self._begun = outcome
+        self._played.point = outcome.point or self._played.point
         if trigger is not None and trigger.point is not None and self._played.point != trigger.point:
             raise _StepFailedError(f"{name} came too late: {trigger.node} was no longer held at its point")
         hit = fault.fault.decode_injection(outcome.resolved or {}).main_targets

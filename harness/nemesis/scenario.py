@@ -106,7 +106,7 @@ class WaitForLeader(Struct, frozen=True):
 class WaitForUpdate(Struct, frozen=True):
     """Wait until an update that is invoked from now on succeeds.
 
-    If it `is_first`, what the nodes have written in their first start is durable only if they have synced it.
+    With `is_first`, what the nodes have written in their first start is durable only if they have synced it.
     """
 
     seconds: float
@@ -187,7 +187,8 @@ def assign_roles(nodes: Sequence[Node], has_leader: bool) -> dict[str, tuple[Nod
     roles = {**{node: (node,) for node in nodes}, ALL_NODES: tuple(nodes), ANY_NODE: tuple(nodes)}
     if has_leader:
         roles |= {role: (node,) for role, node in zip(list_single_roles(len(nodes)), nodes, strict=True)}
-        roles |= {FOLLOWER: (nodes[1],), FOLLOWERS: tuple(nodes[1:])} if len(nodes) > 1 else {}
+        if len(nodes) > 1:
+            roles |= {FOLLOWER: (nodes[1],), FOLLOWERS: tuple(nodes[1:])}
     return roles
 
 
@@ -225,18 +226,22 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
         raise ValueError(f"a step is one line of at most {_MAX_STEP_LENGTH} printable characters")
     if match := re.fullmatch(r"wait +(\S+)", text):
         return Wait(_DURATION.parse(match[1]) / 1000)
+    # For example `wait up to 5s for leader to log /snapshot/`.
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +log +/(.*)/", text):
         if problem := find_trigger_problem(None, match[3]):
             raise ValueError(problem.replace(f"{ON}=", "the pattern", 1))
         return WaitForLog(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), match[3])
+    # For example `wait up to 5s for any to reach /after rename/ while starting`.
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +([^/]+?) +to +reach +/(.*)/( +while +starting)?", text):
         pattern, context = _split_point_patterns(match[3])
         return WaitForPoint(_DURATION.parse(match[1]) / 1000, _split_roles(match[2]), pattern, bool(match[4]), context)
+    # For example `wait up to 5s for a new leader`, `... for an update` or `... for the first update`.
     if match := re.fullmatch(r"wait +up +to +(\S+) +for +(?:(a +new +leader)|(?:an|(the +first)) +update)", text):
         seconds = _DURATION.parse(match[1]) / 1000
         return WaitForLeader(seconds) if match[2] else WaitForUpdate(seconds, is_first=bool(match[3]))
     if text.split() == NEXT_ROUND.split():
         return NextRound()
+    # For example `start kill on leader, follower`.
     if match := re.fullmatch(r"start +(\S+)(?: +on +(.+))?", text):
         return _parse_start(match[1], _split_roles(match[2]) if match[2] else (), custom)
     if match := re.fullmatch(r"stop +([^\s:]+)", text):

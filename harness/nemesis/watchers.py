@@ -138,7 +138,8 @@ class LogWatcher:
             time_ns, line, node = max(matches, default=(after_ns, "", ""))
             if time_ns > after_ns:
                 return Trigger(node, pattern, (now_ns - time_ns) / 1e6, line=line)
-            self._waiters.append(waiter := environment.future())
+            waiter = environment.future()
+            self._waiters.append(waiter)
             await waiter
         return None
 
@@ -187,7 +188,8 @@ class PointWatcher:
         while trigger is None and not is_over():
             for node in self._random.sample(watch.nodes, len(watch.nodes)):
                 if point := await points.claim(node, environment.now_ns()):
-                    self._held, trigger = node, Trigger(node, watch.pattern, 0.0, point=point)
+                    self._held = node
+                    trigger = Trigger(node, watch.pattern, 0.0, point=point)
                     break
             else:
                 await environment.sleep(_POINT_POLL_S)

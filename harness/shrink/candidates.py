@@ -103,7 +103,8 @@ def _choose_suspect(recorded: Sequence[FaultWindow], at_ns: int, turn: int, rand
         return (4 if _stops_nodes(fault) else 1) / (1 + max(at_ns - (fault.end_ns or at_ns), 0) / 1e9)
 
     ranked = sorted(recorded, key=weigh, reverse=True)
-    if turn < len(names := list(dict.fromkeys(fault.fault for fault in ranked))):
+    names = list(dict.fromkeys(fault.fault for fault in ranked))
+    if turn < len(names):
         return next(fault for fault in ranked if fault.fault == names[turn])
     return random.choices(ranked, list(map(weigh, ranked)))[0]
 

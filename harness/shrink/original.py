@@ -72,7 +72,11 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
     follows_point = any(AT in window.asked for window in artefact.schedule)
     target = Target(matches[0], same_shape, not (results and results.legacy_signatures), follows_point)
     test = artefact.definition
-    operations = len(test.operations) if test.operations else results.operations.get("total") if results else None
+    operations = None
+    if test.operations:
+        operations = len(test.operations)
+    elif results:
+        operations = results.operations.get("total")
     size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)
     return RecordedFailure(artefact, run, target, size, results is not None and results.is_repeatable is False)
 

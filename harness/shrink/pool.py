@@ -100,8 +100,10 @@ class WorkerPool:
             if worker.connection.poll(min(budget_s * _WALL_CLOCK_FACTOR + 10, 86400)):
                 result, problem, refusal, cpu_s = worker.connection.recv()
                 self._spent_s += cpu_s
-                self.problems += [problem] if problem else []
-                self.refusals += [refusal] if refusal else []
+                if problem:
+                    self.problems.append(problem)
+                if refusal:
+                    self.refusals.append(refusal)
                 return result
         self._workers.remove(worker)
         self._spent_s += budget_s

@@ -237,7 +237,12 @@ def shorter_gaps(test: Test) -> Iterator[Test]:
         # Shift by whole heartbeat intervals, so that later events find the nodes in the same phase.
         beats = (end_ns - begin_ns - 1) // (100 * MS)
         for shift_ns in (beats * 100 * MS, beats // 2 * 100 * MS):
-            yield _map_times(test, lambda time_ns: time_ns - shift_ns * (time_ns >= end_ns))  # noqa: B023 - called at once
+            yield _move_earlier(test, end_ns, shift_ns)
+
+
+def _move_earlier(test: Test, from_ns: int, shift_ns: int) -> Test:
+    """Return the test with everything from that time on moved earlier."""
+    return _map_times(test, lambda time_ns: time_ns - shift_ns if time_ns >= from_ns else time_ns)
 
 
 def rounder_times(test: Test) -> Iterator[Test]:

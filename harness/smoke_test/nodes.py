@@ -83,7 +83,8 @@ class _StartupWatcher:
         else:
             diagnosis = await _diagnose_startup(self._fixture)
         if diagnosis != self._diagnosis:
-            self._diagnosis, self._since_ns = diagnosis, environment.now_ns()
+            self._diagnosis = diagnosis
+            self._since_ns = environment.now_ns()
         if diagnosis is None:
             return None
         if environment.now_ns() - self._since_ns > _CONFIRM_MISTAKE_S * 1e9:
@@ -132,7 +133,10 @@ async def _query_status(fixture: Fixture, node: Node) -> NodeStatus | str | None
 async def check_command(fixture: Fixture) -> str:
     """Check that the process started by `command` is still running a few seconds after startup."""
     environment = fixture.environment
-    while all((running := await environment.on_all(environment.nodes, environment.is_running)).values()):
+    while True:
+        running = await environment.on_all(environment.nodes, environment.is_running)
+        if not all(running.values()):
+            break
         if environment.now_ns() > fixture.ready_ns + _MIN_UPTIME_S * 1e9:
             return "the process stays in the foreground"
         await environment.sleep(_POLL_S)
@@ -332,7 +336,8 @@ def _find_files_written_since(began_s: float, paths: set[str]) -> Iterator[str]:
     """Yield the files at or below these paths that were modified after `began_s`."""
     for path in sorted(paths):
         below = (os.path.join(folder, name) for folder, _, names in os.walk(path) for name in names)
-        for file in [path] if os.path.isfile(path) else islice(below, _MAX_FILES_PER_PATH):
+        files = [path] if os.path.isfile(path) else islice(below, _MAX_FILES_PER_PATH)
+        for file in files:
             with suppress(OSError):  # it is gone
                 if os.stat(file).st_mtime > began_s:
                     yield file

@@ -249,7 +249,11 @@ def _extract_key_and_value(
         defaults = {name: parameter.default for name, parameter in parameters.parameters.items() if name != "key"}
         arguments = {name: value for name, value in defaults.items() if value is not Parameter.empty}
     values = [*arguments.values()]
-    return key, values if len(values) > 1 else values[0] if values else None
+    if not values:
+        return key, None
+    if len(values) == 1:
+        return key, values[0]
+    return key, values
 
 
 def _wrap_function(recorder: Recorder, function: Callable[..., Any], f: str) -> Callable[..., Any]:

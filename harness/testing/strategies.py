@@ -86,7 +86,9 @@ def _draw_window(
     lengths_ms: st.SearchStrategy[int],
 ) -> FaultWindow:
     """Draw a fault: what it is, when it begins, and how long it lasts."""
-    (fault, asked), begin_ms, length_ms = draw(requests), draw(begins_ms), draw(lengths_ms)
+    fault, asked = draw(requests)
+    begin_ms = draw(begins_ms)
+    length_ms = draw(lengths_ms)
     return FaultWindow(fault, begin_ms * _NS_PER_MS, (begin_ms + length_ms) * _NS_PER_MS, asked)
 
 
@@ -171,7 +173,7 @@ def _build_steps_strategy(
 ) -> st.SearchStrategy[list[_Step]]:
     """Return a strategy for lists of up to 3 * `max_operations` steps, from which `_HistoryBuilder` makes a history."""
     numbers = st.integers(1, values)
-    names = st.sampled_from(["read", "write", *(["cas"] if cas else [])])
+    names = st.sampled_from(["read", "write", "cas"] if cas else ["read", "write"])
     lost = st.integers(0, 9).map(lambda number: number == 9)
     step = st.builds(_Step, st.integers(0, processes - 1), names, numbers, numbers, lost)
     return st.lists(step, max_size=3 * max_operations)

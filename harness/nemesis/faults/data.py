@@ -105,7 +105,9 @@ class Wiped(LostData, frozen=True):
 
     async def _destroy(self, cluster: Cluster, node: Node) -> str | None:
         count = await cluster.programs.clear(node)
-        return f"{count} file{'s' * (count > 1)}" if count else None
+        if not count:
+            return None
+        return "1 file" if count == 1 else f"{count} files"
 
     def _restart(self, cluster: Cluster, node: Node) -> None:
         is_minority = 2 * len(cluster.damaged.unrecovered_nodes | {*self.nodes}) < len(cluster.environment.nodes)
@@ -158,7 +160,9 @@ async def _list_nodes_without_files(cluster: Cluster, nodes: Sequence[Node], kin
 
 class DataFault(NodeFault, frozen=True, kw_only=True):
     capability = Capability.DATA
-    choices = {"target": {target: weight * (target in MINORITY_TARGETS) for target, weight in TARGET_WEIGHTS.items()}}
+    choices = {
+        "target": {target: weight if target in MINORITY_TARGETS else 0 for target, weight in TARGET_WEIGHTS.items()}
+    }
     is_in_all = False
     holds_nodes = seen_in_status = loses_data = is_undone_in_background = True
     pace = (0.5, 1.5)

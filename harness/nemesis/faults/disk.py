@@ -64,7 +64,8 @@ _REFUSED_WRITE_TIMEOUT_NS = 800_000_000
 disk counts as proved even if every write still fitted.
 """
 
-_STALL_S, _STALLED_SYNC_MS = 0.2, 3000.0
+_STALL_S = 0.2
+_STALLED_SYNC_MS = 3000.0
 """With the disk layer, syncs hang for a moment before the power fails, instead of being slow all along. Slow syncs make
 all operations overlap, and a lost write could then be linearized before the one that preceded it.
 """
@@ -313,7 +314,8 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         nodes = view.now.nodes
         if self.kind in POWER_FAILURES and self.target == "all":
             return view
-        layered = {node: state for node in nodes if (state := nodes[node].get(DiskLayerState)).is_installed}
+        states = {node: nodes[node].get(DiskLayerState) for node in nodes}
+        layered = {node: state for node, state in states.items() if state.is_installed}
         needs_syncs = _COUNTERS[self.kind] in ("delayed", "failed") and self.call == "sync"
         idle = [
             node for node in layered if not (layered[node].syncs if needs_syncs else nodes[node].get(DiskCounts).held)

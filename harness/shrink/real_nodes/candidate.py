@@ -48,9 +48,10 @@ _MAX_STRETCHED_S = 20.0
 class PlannedFault(Struct, frozen=True):
     """A fault of a round. `item` is its name and options in the syntax of `--nemesis`.
 
-    `ranks` are its nodes, where 0 is the leader, or else the first node. If there are none, the fault chooses. With a
-    `pattern`, it waits for that log line or, if it `is_at_point`, for that crash point in its `context`. If it
-    `is_at_source`, it hits the node that ended the wait.
+    - `ranks`: its nodes, where 0 is the leader, or else the first node. If there are none, the fault chooses.
+    - `pattern`: the log line for which it waits, if any.
+    - `is_at_point`: whether the pattern is that of a crash point instead, which may have a `context`.
+    - `is_at_source`: whether it hits the node that ended the wait.
     """
 
     item: str

@@ -74,7 +74,8 @@ class Recording(Struct, frozen=True):
 
     def _find_leader(self, window: FaultWindow) -> Node:
         """Return the leader when the window began. If that is unknown, guess one that the fault spared."""
-        (_, targets), known = _find_targets(window, self.test.nodes), self.leaders.get(window.begin_ns)
+        _, targets = _find_targets(window, self.test.nodes)
+        known = self.leaders.get(window.begin_ns)
         if targets and known not in targets and find_target(fault_type(window.fault), window.asked) == LEADER:
             return targets[0]
         return known or next((node for node in self.test.nodes if node not in targets), self.test.nodes[0])
@@ -168,7 +169,8 @@ def _rank_single_faults(recording: Recording, windows: Sequence[FaultWindow]) ->
                 votes[alone[window.fault, window.begin_ns]] += 1 / len(suspects)
     longest_s = dict.fromkeys(votes, _SINGLE_FAULT_S)
     for window in windows:
-        (begin_s, end_s), candidate = _find_span(window), alone[window.fault, window.begin_ns]
+        begin_s, end_s = _find_span(window)
+        candidate = alone[window.fault, window.begin_ns]
         longest_s[candidate] = max(longest_s[candidate], round(end_s - begin_s))
     return [
         candidate.with_duration(longest_s[candidate])

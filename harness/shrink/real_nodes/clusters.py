@@ -184,7 +184,8 @@ def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> l
     """Return the limits of what the search has shown."""
     notes = []
     best = search.best
-    if not (workload := WORKLOADS.find(test.workload)).is_repeatable:
+    workload = WORKLOADS.find(test.workload)
+    if not workload.is_repeatable:
         cause = f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`"
         notes.append(f"{cause}; each cluster ran a single round")
     score = search.scores[best] if best is not None and search.reliable is None else None

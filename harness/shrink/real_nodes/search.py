@@ -128,7 +128,10 @@ class ScenarioSearch:
         slow = []
         while queue:
             candidate, may_amplify = queue.popleft()
-            if not (self._can_afford(candidate) and (outcome := self._try(candidate)).has_failed):
+            if not self._can_afford(candidate):
+                continue
+            outcome = self._try(candidate)
+            if not outcome.has_failed:
                 continue
             if self.time_limit_s == _ONE_ROUND_S and outcome.rounds_s > candidate.seconds + _SLOW_RECOVERY_S:
                 slow.append(candidate)
@@ -179,7 +182,8 @@ class ScenarioSearch:
         self._overhead_s = outcome.wall_s - outcome.rounds_s
         score.attempts += outcome.is_conclusive
         if outcome.has_failed:
-            score.failures, score.failing_wall_s = score.failures + 1, score.failing_wall_s + outcome.wall_s
+            score.failures += 1
+            score.failing_wall_s += outcome.wall_s
         return outcome
 
     def _can_afford(self, candidate: Candidate, attempts: int = 1) -> bool:

@@ -7,6 +7,7 @@ import shutil
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -62,20 +63,11 @@ def shrink_to_scenario(
     with scratch_directory() as scratch:
         clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
         search = ScenarioSearch(_list_first_candidates(failure, test), attempt, began_s + wall_s - time.monotonic())
-        measured = list[Results]()
-        is_interrupted = False
-        try:
-            search.run()
-            if search.best is not None:
-                say_with_time("measuring the result on fresh clusters")
-                for results in run_measurements(search.best, test, search, clusters):
-                    measured.append(results)
-        except KeyboardInterrupt:
-            is_interrupted = True
+        ended, measured = _search_and_measure(search, test, clusters, say_with_time)
         summary = Summary(
             recorded_signature=target.signature,
             before=failure.size,
-            ended="interrupted" if is_interrupted else "done" if search.is_finished else "budget",
+            ended=ended,
             notes=list_notes(test, search, clusters),
             runs=clusters.count,
             cpu_s=round(time.process_time() - began_cpu_s, 2),
@@ -99,6 +91,24 @@ def shrink_to_scenario(
     summary = shrunk_run.save_summary(replace(summary, after=size, scenario=shrunk.scenario or None))
     run.finish(say)
     return summary, shrunk_run
+
+
+def _search_and_measure(
+    search: ScenarioSearch, test: Test, clusters: FreshClusters, say: Say
+) -> tuple[Literal["done", "budget", "interrupted"], list[Results]]:
+    """Return why the work ended, and the measurements of the best scenario. Ctrl-C keeps those made so far."""
+    measured: list[Results] = []
+    try:
+        search.run()
+        if search.best is not None:
+            say("measuring the result on fresh clusters")
+            for results in run_measurements(search.best, test, search, clusters):
+                measured.append(results)  # noqa: PERF402 - `list` would lose them all on Ctrl-C
+    except KeyboardInterrupt:
+        return "interrupted", measured
+    if search.is_finished:
+        return "done", measured
+    return "budget", measured
 
 
 def _list_first_candidates(failure: RecordedFailure, test: Test) -> list[Candidate]:
