@@ -91,7 +91,8 @@ def check(
     model = models.get(model) if isinstance(model, str) else model
     if not isinstance(model, Model):
         raise ModelError(f"{model!r} is not a model; pass a name, one of `checkers.models`, or a custom Model")
-    owns_meter, meter = meter is None, meter or Meter(budget, clock)
+    owns_meter = meter is None
+    meter = meter or Meter(budget, clock)
     try:
         with interruptible_by(meter):
             history = _to_history(history)
@@ -116,7 +117,8 @@ def _run_pipeline(
     """Return the result of `check`. Isolation levels and properties leave early, for checkers of their own."""
     # Validate the request.
     if choose_consistency(history, model, consistency) == EVENTUAL:
-        history, model = normalize_history(history, model), eventual(model)
+        history = normalize_history(history, model)
+        model = eventual(model)
     hooks = hooks_of(model)
     if hooks.has_isolation_levels(model) and is_automatic(engine):
         return _check_transactions(history, model, isolation, meter, survey or ReplySurvey(history, model))
@@ -327,7 +329,8 @@ def check_versions(
     `versioned-register` rejects the history, unless both do and the versions look like counts.
     """
     meter = meter or Meter(budget)
-    counting, growing = models.versioned_register(initial), models.revision_register(initial)
+    counting = models.versioned_register(initial)
+    growing = models.revision_register(initial)
     result = check(history, counting, engine=engine, all_keys=all_keys, meter=meter, survey=survey)
     if result.verdict is not Verdict.INVALID:
         return counting.name, result

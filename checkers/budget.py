@@ -49,7 +49,9 @@ class Meter:
         self.exhausted: str | None = None
         self.clock = clock
         self._start = clock()
-        self._read_at, self._stride, self._next_read = 0.0, 1, 1
+        self._read_at = 0.0
+        self._stride = 1
+        self._next_read = 1
 
     @property
     def seconds(self) -> float:

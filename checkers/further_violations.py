@@ -22,7 +22,8 @@ from splitbrain.checkers.violation import Violation, ViolationSource
 MAX_ROUNDS = 10
 """The maximum number of checks per key. Unnamed anomalies are removed one at a time, and each slows the next check."""
 
-MAX_STEPS_PER_ROUND, MAX_STEPS_PER_OPERATION = 1_000_000, 100
+MAX_STEPS_PER_ROUND = 1_000_000
+MAX_STEPS_PER_OPERATION = 100
 
 
 class Violations(NamedTuple):
@@ -84,5 +85,6 @@ class _Search:
                     break
             violation = self.diagnoser.diagnose(replace(violation, source=self._source))
             self.violations.setdefault(find_violated_rule(violation), violation)
-            remainder, violation = anomalies.remove(violation, remainder), None
+            remainder = anomalies.remove(violation, remainder)
+            violation = None
         self.is_complete = False

@@ -41,7 +41,8 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
     level = parse_level(isolation.level).necessary
     if level is None or level.time != REALTIME:
         return Violations((), is_complete=True)
-    transactions, is_well_formed = [], True
+    transactions = []
+    is_well_formed = True
     try:
         with interruptible_by(meter):
             for op in interruptible(history):
@@ -97,7 +98,8 @@ def _with_transaction_ranks(violation: Violation, width: int) -> Violation:
         return_rank = op.return_rank // width if op.returned else NEVER
         return structs.replace(op, call_rank=op.call_rank // width, return_rank=return_rank)
 
-    window, prefix = tuple(map(restore, violation.window)), list(map(restore, violation.prefix))
+    window = tuple(map(restore, violation.window))
+    prefix = list(map(restore, violation.prefix))
     return replace(violation, blocked=restore(violation.blocked), window=window, prefix=prefix)
 
 
@@ -106,7 +108,9 @@ def _list_external_steps(transaction: Operation, model: str) -> list[Transaction
 
     In a history of lists, reads that returned something other than a list or null are omitted. Raises ModelError.
     """
-    reads, updates, written = [], {}, set()
+    reads = []
+    updates = {}
+    written = set()
     are_lists = model != RW_REGISTER
     for step in _PARSERS[model](transaction):
         if step.action != "r":

@@ -126,7 +126,8 @@ def _find_fault_free_times(fault_periods: Sequence[FaultPeriod]) -> list[int]:
         [(begin, 1) for begin, _ in fault_periods] + [(end, -1) for _, end in fault_periods if end is not None],
         key=lambda change: (change[0], -change[1]),
     )
-    times, active = [], 0
+    times = []
+    active = 0
     for time_ns, change in changes:
         active += change
         if active == 0:

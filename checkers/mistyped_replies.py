@@ -25,7 +25,8 @@ from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
 
 SAMPLE_SIZE = 1_000  # operations at the start of a history, which show a client that converts every reply
-ENGINE, WHY = "types", "a reply has the wrong type"
+ENGINE = "types"
+WHY = "a reply has the wrong type"
 
 
 @dataclass(frozen=True)
@@ -135,7 +136,8 @@ class TypedCheck:
         self, replies: Sequence[MistypedReply], corrupt: dict[Key, MistypedReply], all_keys: bool
     ) -> Iterator[Result]:
         """Yield the result of each key without the mistyped replies. A key that had such a reply is never valid."""
-        whole, affected = self._check_without(replies, all_keys), self._first_reply_by_key(replies)
+        whole = self._check_without(replies, all_keys)
+        affected = self._first_reply_by_key(replies)
         parts = whole.keys or ([whole] if whole.violation else [])
         invalid = {part.key for part in parts if part.violation}
         yield from (
@@ -157,7 +159,8 @@ class TypedCheck:
 
     def _report_corruption(self, reply: MistypedReply, key: Key) -> Result:
         """Return the invalid result whose counterexample is one corrupt reply."""
-        operation, operations = reply.operation, self.history.operations
+        operation = reply.operation
+        operations = self.history.operations
         where = f" ({PurePath(self.history.source).name}:{operation.line})" if operation.line else ""
         violation = Violation(
             key=key,

@@ -125,7 +125,8 @@ class Result:
         if not all(isinstance(failure, Failure) for failure in failures):
             raise TypeError("`failures` must be a list of splitbrain.Failure")
         if failures and self.verdict is not Verdict.INVALID:
-            reason, was_unknown = str(failures[0]).partition("\n")[0], self.verdict is Verdict.UNKNOWN
+            reason = str(failures[0]).partition("\n")[0]
+            was_unknown = self.verdict is Verdict.UNKNOWN
             vars(self).update(verdict=Verdict.INVALID, reason=reason, witness=None, _was_unknown=was_unknown)
 
     def _prepend_keys_lazily(self, first: Iterable["Result"]) -> "Result":

@@ -70,7 +70,8 @@ class Violation:
         ordered = sorted(self.window, key=lambda op: op.call_rank)
         if len(ordered) <= MAX_ROWS:
             return ordered
-        half, blocked = MAX_ROWS // 2, self.blocked.call_rank
+        half = MAX_ROWS // 2
+        blocked = self.blocked.call_rank
         return ordered[:half] + [op for op in ordered[half:-half] if op.call_rank == blocked] + ordered[-half:]
 
     @property

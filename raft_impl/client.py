@@ -86,7 +86,8 @@ class Client:
         `OperationUnknownError` at once.
         """
         reply = await self._call(Request(0, "open_session"), safe=True)
-        self._session, self._sequence = reply.session, 0
+        self._session = reply.session
+        self._sequence = 0
         return reply.session or 0
 
     async def read(self, key: str) -> tuple[object, int]:

@@ -107,7 +107,8 @@ def _decode(decoder: msgspec.msgpack.Decoder[_T], body: bytes) -> _T:
 
 def _check_entries(message: AppendEntries) -> None:
     """Refuse entries that cannot be part of the sender's log."""
-    index, term = message.prev_index, message.prev_term
+    index = message.prev_index
+    term = message.prev_term
     for entry in message.entries:
         index += 1
         if entry.index != index or not term <= entry.term <= message.term:

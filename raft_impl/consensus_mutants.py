@@ -212,7 +212,8 @@ class HeartbeatAcknowledges(RaftCore):
 @mutant("R10", "a leader counts what was acknowledged when it led before", "leader completeness, linearizability")
 class OldAcksCount(RaftCore):
     def _become_leader(self) -> None:
-        peers, reads = self._peers, self._reads
+        peers = self._peers
+        reads = self._reads
         super()._become_leader()
         self._reads._answered.update(reads._answered)
         for peer in self._peers.keys() & peers.keys():

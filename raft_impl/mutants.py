@@ -133,7 +133,8 @@ class WaiterByIndex(Service):
 @mutant("C3", "a leader that steps down reports its pending proposals as failed", "linearizability")
 class StepDownDefinite(Service):
     def deposed(self) -> None:
-        proposals, self._proposals = self._proposals, {}
+        proposals = self._proposals
+        self._proposals = {}
         for waiter in proposals.values():
             self._fail(waiter, "not_leader")
         super().deposed()

@@ -15,7 +15,8 @@ _REGISTERS = 1000
 
 def pieces_of(snapshot: Snapshot) -> Iterator[bytes]:
     """Yield the bytes of `encode(snapshot)`; in one piece if it is small."""
-    state, count = snapshot.state, len(snapshot.state.registers)
+    state = snapshot.state
+    count = len(snapshot.state.registers)
     if count <= _REGISTERS:
         yield encode(snapshot)
         return

@@ -353,5 +353,6 @@ class Server:
         own = self._node.config
         listen_host = self._config.listen[0]
         local_host = None if listen_host in ("", "0.0.0.0", "::") else listen_host
-        heartbeat_s, tick_s = self._config.heartbeat_ms / 1000, self._config.tick_ms / 1000
+        heartbeat_s = self._config.heartbeat_ms / 1000
+        tick_s = self._config.tick_ms / 1000
         return PeerLink(self, Hello(own.node, own.cluster, peer), peer, address, local_host, heartbeat_s, tick_s)

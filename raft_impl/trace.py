@@ -270,7 +270,8 @@ class Tracer:
 
     def snapshot_saved(self, mark: SnapshotMark, configuration: Configuration) -> None:
         """Record that a snapshot is durable."""
-        voters, outgoing = configuration.voters, configuration.outgoing or None
+        voters = configuration.voters
+        outgoing = configuration.outgoing or None
         self._emit("snapshot_save", mark.index, mark.term, mark.hash, mark.state_hash, config=voters, outgoing=outgoing)
 
     def snapshot_installed(self, mark: SnapshotMark) -> None:
@@ -289,7 +290,8 @@ class Tracer:
 
     def configured(self, index: int, configuration: Configuration) -> None:
         """Record the configuration that counts from now on, and the entry that holds it (0: the one started with)."""
-        self._voters, self._outgoing = configuration.voters, configuration.outgoing or None
+        self._voters = configuration.voters
+        self._outgoing = configuration.outgoing or None
         learners = configuration.learners or None
         self._emit("config", index, config=self._voters, outgoing=self._outgoing, learners=learners)
 
@@ -339,7 +341,9 @@ class Tracer:
 
     def _start_at(self, mark: SnapshotMark) -> None:
         """Begin the log after a snapshot."""
-        self._base, self._hashes, self._terms = mark.index, [mark.hash], [mark.term]
+        self._base = mark.index
+        self._hashes = [mark.hash]
+        self._terms = [mark.term]
         self._unsaved = mark.index + 1
         self.applied = mark.index
 

@@ -76,7 +76,8 @@ class SnapshotTransfer:
 
     def chunk(self, term: int, max_bytes: int) -> InstallSnapshot:
         """Return the message with the chunk at `offset`."""
-        snapshot, data = self._snapshot, bytes(self._data[self.offset : self.offset + max_bytes])
+        snapshot = self._snapshot
+        data = bytes(self._data[self.offset : self.offset + max_bytes])
         return InstallSnapshot(
             term, snapshot.index, snapshot.term, len(self._data), self._checksum, self.offset, data
         )  # fmt: skip

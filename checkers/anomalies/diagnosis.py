@@ -56,12 +56,15 @@ class Diagnoser:
     """Diagnoses the violations of one history. `fault_times` are in the unit of its operations, and ascend."""
 
     def __init__(self, source: ViolationSource, fault_times: Sequence[float] = ()) -> None:
-        self._history, self._model, self._fault_times = source.history, source.model, fault_times
+        self._history = source.history
+        self._model = source.model
+        self._fault_times = fault_times
 
     @cached_property
     def keys(self) -> dict[Key, "KeyAnomalies"]:
         """The anomalies of each key; of the key None if the model does not check keys separately."""
-        history, model = self._history, self._model
+        history = self._history
+        model = self._model
         parts = history.by_key() if model.splits_keys else [history]
         return {
             part.columns.keys[0] if model.splits_keys else None: _choose_anomalies_class(model)(
@@ -120,7 +123,8 @@ class KeyAnomalies:
 
         By default, the blocked operation loses its outcome. For `unique-ids`, no operations remain.
         """
-        blocked, (ops, model) = violation.blocked, remainder
+        blocked = violation.blocked
+        (ops, model) = remainder
         if model.name == "unique-ids" and isinstance(model.step, BuiltInStep):
             return Remainder((), model)  # this model has only one kind of violation
         return Remainder(_forget_outcomes(ops, lambda op: op.call_rank == blocked.call_rank), model)
@@ -256,7 +260,8 @@ class _MapAnomalies(_ValueAnomalies):
 
     def _find_misses(self) -> Sequence[Miss]:
         """Return the misses among the satisfiable operations, register by register if the model has projections."""
-        ops, model = [op for op in self.original.ops if self._is_satisfiable(op)], self.original.model
+        ops = [op for op in self.original.ops if self._is_satisfiable(op)]
+        model = self.original.model
         if model.projections is None:
             return list(find_string_misses(ops, model.initial, self._fault_times))
         ops_by_name = defaultdict[Hashable, list[Operation]](list)

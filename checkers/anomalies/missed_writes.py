@@ -32,7 +32,8 @@ MAX_READS_COMPARED = 100
 MAX_WRITES_COMPARED = 20
 """Of the writes that a read missed, this many of the oldest and of the newest are examined, which keeps time linear."""
 
-_call_rank, _return_rank = attrgetter("call_rank"), attrgetter("return_rank")
+_call_rank = attrgetter("call_rank")
+_return_rank = attrgetter("return_rank")
 
 
 class Symptom(Flag):
@@ -111,7 +112,8 @@ def find_register_misses(
     newest_missed = {missed[0].operation.call_rank: missed[-1].operation for _, missed in misses}
     for read, missed in interruptible(misses):
         oldest_rank = missed[0].operation.call_rank
-        first, last = reads_by_oldest_write[oldest_rank][0], reads_by_oldest_write[oldest_rank][-1]
+        first = reads_by_oldest_write[oldest_rank][0]
+        last = reads_by_oldest_write[oldest_rank][-1]
         # After a loss, the next write takes effect. A copy that is stuck misses that one too, until it catches up.
         is_stuck = first.return_rank < newest_missed[oldest_rank].call_rank and register.changes_after(last)
         yield register.describe_miss(read, missed, is_repeated=first.return_rank < last.call_rank, is_stuck=is_stuck)
@@ -142,7 +144,8 @@ class _Register:
 
     def _complete_when_read(self, write: Update) -> Update:
         """Return the write as completed when its value was first read, if that was before its own return."""
-        op, reader = write.operation, self._first_reader.get(write.value)
+        op = write.operation
+        reader = self._first_reader.get(write.value)
         if reader is None or self._write_counts[write.value] > 1:
             return write
         if not op.call_rank < reader.return_rank < op.return_rank:
@@ -154,7 +157,8 @@ class _Register:
 
         Only the MAX_WRITES_COMPARED oldest and newest are examined.
         """
-        read, sources = observation.operation, self._writes_by_value[observation.value]
+        read = observation.operation
+        sources = self._writes_by_value[observation.value]
         source_count = bisect_left(sources, read.call_rank, key=_call_rank)
         source_return = sources[source_count - 1].return_rank if source_count else -1
         start, end = (
@@ -178,13 +182,15 @@ class _Register:
         missed writes that were made in the meantime, and later reads do not. A read that is known to be stale is
         remembered, and counts as evidence for later ones.
         """
-        oldest, newest = missed[0].operation, missed[-1].operation
+        oldest = missed[0].operation
+        newest = missed[-1].operation
         last_fault = self._last_fault_before(return_time(read))
         stale_since = self._find_oldest_retained_write_time(read, missed)
         is_known_stale = stale_since <= return_time(oldest)
         if not is_known_stale and self._comes_from_old_copy(read, missed):
             # All copies may have lost what was written before the last fault, so that part is no proof of lag.
-            is_known_stale, stale_since = True, min(stale_since, max(return_time(oldest), last_fault))
+            is_known_stale = True
+            stale_since = min(stale_since, max(return_time(oldest), last_fault))
         if is_known_stale:
             self._last_stale_at[oldest.call_rank] = return_time(read)
         # A copy that was known to be stale stays the likely cause until the next fault.
@@ -228,7 +234,8 @@ class _Register:
         The reads then come from two copies, one of which is behind.
         """
         value = value_after(read)
-        last_fault, other_return = self._last_fault_before(return_time(read)), NEVER
+        last_fault = self._last_fault_before(return_time(read))
+        other_return = NEVER
         start = bisect_right(self.observations, read.return_rank, key=lambda later: later.operation.call_rank)
         for index in range(start, min(start + MAX_READS_COMPARED, len(self.observations))):
             later = self.observations[index]
@@ -298,7 +305,8 @@ def _find_append_misses(
             ]
         if not (lacking := _find_gets_without(str(append.value), later)):
             continue
-        first, last = lacking[0], lacking[-1]
+        first = lacking[0]
+        last = lacking[-1]
         follows_fault = _last_fault_before(fault_times, return_time(last)) >= return_time(append)
         is_missing_at_end = last is later[-1]
         may_be_lost = is_missing_at_end and (first.return_rank < last.call_rank or follows_fault)
@@ -344,7 +352,8 @@ def find_set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
             symptoms = Symptom.REGRESSION if element in already_read else Symptom.NONE
             last_miss[element] = read, (symptoms | Symptom.GAP if adds[element].return_rank < newest_call else symptoms)
     for element, (read, symptoms) in last_miss.items():
-        age, is_missing_at_end = call_time(read) - present_since[element], element in missing
+        age = call_time(read) - present_since[element]
+        is_missing_at_end = element in missing
         yield Miss(read, adds[element], age, 0 if is_missing_at_end else age, is_missing_at_end, symptoms)
 
 
@@ -395,7 +404,8 @@ def find_bank_misses(totals: Sequence[tuple[Operation, object]], expected: objec
         (is_right, [read for read, _ in group]) for is_right, group in groupby(totals, lambda t: t[1] == expected)
     ]
     for index, (is_right, reads) in enumerate(groups):
-        is_last, is_repeated = index == len(groups) - 1, reads[0].return_rank < reads[-1].call_rank
+        is_last = index == len(groups) - 1
+        is_repeated = reads[0].return_rank < reads[-1].call_rank
         for read in () if is_right else reads:
             age = return_time(read) - call_time(reads[0])
             yield Miss(read, read, age, 0 if is_last else age, is_last and is_repeated)

@@ -37,8 +37,10 @@ class BrokenRule(NamedTuple):
 
 def legacy_rule(violation: Violation) -> BrokenRule:
     """Return the rule that the operations of the violation break together, and their shape."""
-    window, blocked = violation.rows, violation.blocked
-    kind, version = _describe_legacy_kind(blocked), _get_version(blocked)
+    window = violation.rows
+    blocked = violation.blocked
+    kind = _describe_legacy_kind(blocked)
+    version = _get_version(blocked)
     others = [op for op in window if op.call_rank != blocked.call_rank]
     versions = [_get_version(op) for op in others]
     if version is not None:
@@ -98,8 +100,10 @@ def find_violated_rule(violation: Violation) -> BrokenRule:
     If neither applies, the rule is UNEXPLAINED. For a custom model, its shape then includes the kinds of the other
     operations.
     """
-    anomaly, blocked = violation.anomaly, violation.blocked
-    kind, model = _describe_kind(blocked), violation.source.model if violation.source else None
+    anomaly = violation.anomaly
+    blocked = violation.blocked
+    kind = _describe_kind(blocked)
+    model = violation.source.model if violation.source else None
     if anomaly is not AnomalyName.LOST_WRITE and (rule := legacy_rule(violation).rule) != UNEXPLAINED:
         return BrokenRule(rule, kind)
     if anomaly is AnomalyName.STALE_READ and model is not None and model.datatype in VERSIONED_REGISTERS:

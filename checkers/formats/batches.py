@@ -44,6 +44,7 @@ def merge_small(batches: Iterable[Batch]) -> Iterator[Batch]:
         events += more_events
         if len(events) >= MIN_BATCH_SIZE:
             yield lines, events
-            lines, events = [], []
+            lines = []
+            events = []
     if events:
         yield lines, events

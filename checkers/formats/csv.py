@@ -44,7 +44,8 @@ class NumberCells:
         fields.learn_fields(record)
         names = [fields.names.get(role, "") for role in ("key", "value", "result", "actual")]
         for name in filter(record.__contains__, [*names, *fields.paths.parts]):
-            value, cell = record[name], cells[name]
+            value = record[name]
+            cell = cells[name]
             if self._as_text and type(value) in (int, float, list) and not _is_row_count(record, name, fields):
                 record[name] = json.loads(cell, parse_int=str, parse_float=str) if type(value) is list else cell
             elif type(value) is list and self.first_ambiguous is None and re.search(UNUSUAL_NUMBER, cell):

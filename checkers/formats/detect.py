@@ -43,7 +43,8 @@ def detect_format(lines: Iterator[bytes], source: str, f: str = "f") -> tuple[Fo
     start = consumed[-1].lstrip() if consumed else b""
     if not start.strip(BRACKETS):  # only brackets: the following lines decide
         start += b"".join(_read_past_brackets(lines, consumed))
-    line_number, matched = len(consumed), _match_format(start)
+    line_number = len(consumed)
+    matched = _match_format(start)
     if matched is not None:
         return matched, consumed
     if not any(start.startswith(magic) for magic in MAGIC_NUMBERS) and b"\0" not in start:

@@ -42,7 +42,10 @@ class LineReader(io.BufferedReader):
 
     def __init__(self, raw: io.RawIOBase, source: str, limits: FileLimits, meter: Meter) -> None:
         super().__init__(raw, BLOCK_BYTES)
-        self._source, self._limits, self._meter, self._lines_read = source, limits, meter, 0
+        self._source = source
+        self._limits = limits
+        self._meter = meter
+        self._lines_read = 0
 
     def __next__(self) -> bytes:
         line = self.readline(self._max_line_bytes + 1)
@@ -87,7 +90,8 @@ class LineReader(io.BufferedReader):
                     self._check_line_lengths(complete_lines)
                 yield complete_lines
                 self._lines_read += count_lines(complete_lines)
-                rest, rest_bytes = [block[cut:]], len(block) - cut
+                rest = [block[cut:]]
+                rest_bytes = len(block) - cut
             self._check_line_length(rest_bytes)
         if rest_bytes:
             yield b"".join(rest)
@@ -102,7 +106,8 @@ class PipeCopy:
     """The bytes that were read from a pipe, so that it can be read again, unless they exceed `MAX_COPIED_BYTES`."""
 
     def __init__(self) -> None:
-        self.data, self.size = bytearray(), 0
+        self.data = bytearray()
+        self.size = 0
 
     def add(self, data: memoryview) -> None:
         """Append bytes, or discard all of them if there are too many."""
@@ -135,7 +140,8 @@ def open_binary(
     A pipe is written to `copy` the first time, and read from there afterwards.
     Malformed content raises HistoryError when it is reached, and BudgetExceededError once the meter's time is over.
     """
-    source, meter = str(path), meter or Meter(Budget())
+    source = str(path)
+    meter = meter or Meter(Budget())
     with _PipeReader(path, source, meter, copy) as raw:
         buffered = io.BufferedReader(raw, BLOCK_BYTES)
         first_byte = buffered.peek(1)[:1]
@@ -166,7 +172,9 @@ class _PipeReader(io.RawIOBase):
         is_pipe = isinstance(self._file, io.FileIO) and not stat.S_ISREG(os.fstat(self._file.fileno()).st_mode)
         # Standard input may be a regular file, but it cannot be opened again either.
         self._copy = copy if is_pipe or (is_stdin and isinstance(self._file, io.FileIO)) else None
-        self._source, self._meter, self._bytes_read = source, meter, 0
+        self._source = source
+        self._meter = meter
+        self._bytes_read = 0
         self._may_wait = is_pipe and sys.platform != "win32"  # on Windows, `select` accepts only sockets
 
     def readable(self) -> bool:
@@ -248,7 +256,10 @@ class _Decompressor(io.RawIOBase):
     """Decompresses a file member by member. Raises HistoryError as soon as the compression ratio exceeds its limit."""
 
     def __init__(self, file: "io.BufferedReader[Any]", source: str, limits: FileLimits, codec: _Codec) -> None:
-        self._file, self._source, self._limits, self._codec = file, source, limits, codec
+        self._file = file
+        self._source = source
+        self._limits = limits
+        self._codec = codec
         self._member: Any = None
         self._input = b""  # compressed bytes that are still to be decompressed
         self._output = b""
@@ -281,7 +292,8 @@ class _Decompressor(io.RawIOBase):
             return bool(self._input)
         if self._member is None:
             self._member = self._codec.create_decompressor()
-        chunk, rest = self._input[: self._codec.chunk_bytes], self._input[self._codec.chunk_bytes :]
+        chunk = self._input[: self._codec.chunk_bytes]
+        rest = self._input[self._codec.chunk_bytes :]
         try:
             self._output = self._codec.decompress(self._member, chunk)
         except self._codec.error as error:

@@ -57,14 +57,18 @@ class _Splitter:
     """Finds where objects begin and end, without parsing their contents."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
-        self._source, self._limits = source, limits
+        self._source = source
+        self._limits = limits
         self._depth = 0  # within an object
         self._has_array = self._is_array_closed = self._is_in_string = False
-        self._object_line, self._pieces, self._buffered_bytes = 0, list[bytes](), 0
+        self._object_line = 0
+        self._pieces = list[bytes]()
+        self._buffered_bytes = 0
 
     def feed(self, line: bytes, number: int) -> Iterator[tuple[int, bytes]]:
         """Yield the objects that end in this line."""
-        start, offset = 0, 0
+        start = 0
+        offset = 0
         if self._is_in_string:
             end = re.match(STRING_END, line)
             offset = len(line) if end is None else end.end()
@@ -85,7 +89,8 @@ class _Splitter:
                 self._depth -= 1
                 if not self._depth:
                     yield self._object_line, b"".join([*self._pieces, line[start : match.end()]])
-                    self._pieces, self._buffered_bytes = [], 0
+                    self._pieces = []
+                    self._buffered_bytes = 0
         if self._depth:
             self._buffer(line[start:])
 

@@ -82,7 +82,9 @@ def _decode_blocks(
 
     Returns the number of the dropped line, or 0.
     """
-    number, tail, source = 1, 0, decoder.source
+    number = 1
+    tail = 0
+    source = decoder.source
     for block in filter(None, blocks):
         if not block.endswith(b"\n") and _is_complete_line(block[block.rfind(b"\n") + 1 :]):
             block += b"\n"  # many programs write none after the last line
@@ -114,7 +116,8 @@ class _NativeDecoder:
     """Decodes lines that splitbrain itself has written."""
 
     def __init__(self, source: str, limits: FileLimits) -> None:
-        self.source, self._limits = source, limits
+        self.source = source
+        self._limits = limits
         self._typed: msgspec.json.Decoder[Line] | None = msgspec.json.Decoder(Line)
 
     def decode_block(self, block: bytes) -> Sequence[Event]:
@@ -176,7 +179,9 @@ class _MappingDecoder(_NativeDecoder):
 
     def __init__(self, fields: FieldMapper, limits: FileLimits) -> None:
         super().__init__(fields.source, limits)
-        self._fields, self._known_fields, self._typed = fields, 0, None
+        self._fields = fields
+        self._known_fields = 0
+        self._typed = None
         self._is_raw = False
 
     def decode_block(self, block: bytes) -> Sequence[Event]:

@@ -121,9 +121,11 @@ def load(
 def _load(
     path: Path | str, copy: PipeCopy, limits: FileLimits, conventions: Conventions, meter: Meter | None
 ) -> LoadedHistory:
-    form, reload = conventions.form, partial(_load, path, copy, limits)
+    form = conventions.form
+    reload = partial(_load, path, copy, limits)
     fields = FieldMapper(str(path), conventions.fields, conventions.renames, conventions.ignore)
-    recording, numbers = Recording(str(path), meter, limits), NumberCells(as_text=conventions.numbers == "text")
+    recording = Recording(str(path), meter, limits)
+    numbers = NumberCells(as_text=conventions.numbers == "text")
     recording.by_index = conventions.order != "time"
     with open_binary(path, limits=limits, meter=meter, copy=copy) as file:
         consumed: list[bytes] = []
@@ -191,7 +193,9 @@ def _add_batches(
 
     For a long list-append or watch history, it gives the recording a table of texts and sets `fields.raw_values`.
     """
-    source, keyed, is_split = recording.source, conventions.keyed, False
+    source = recording.source
+    keyed = conventions.keyed
+    is_split = False
     if keyed != "no" and not (form == "jsonl" and is_native(conventions)):
         batches = map(_drop_nemesis, batches)
     if form in TEXT_FORMATS and fields.renames:  # in other formats, `fields` has done that
@@ -241,7 +245,8 @@ def _add_batches(
 
 def _read_history_txt(path: Path, limits: FileLimits, meter: Meter | None) -> NumberedEvents:
     with open_binary(path, limits=limits, meter=meter) as file:
-        fields, numbers = FieldMapper(str(path)), NumberCells(as_text=False)
+        fields = FieldMapper(str(path))
+        numbers = NumberCells(as_text=False)
         yield from flatten(_parse("history-txt", [], file, fields, numbers, "error", limits))
 
 
@@ -274,11 +279,13 @@ def _store_values_as_text(recording: Recording, form: Format, fields: FieldMappe
     if form == "jsonl":
         from splitbrain.checkers.history.columnar.lazy_tables import LazyJsonTable
 
-        recording.table, fields.raw_values = LazyJsonTable(recording.source, recording.table.limits), True
+        recording.table = LazyJsonTable(recording.source, recording.table.limits)
+        fields.raw_values = True
     elif form in JEPSEN_FORMATS:
         from splitbrain.checkers.formats.edn.fast_path import LazyEdnTable
 
-        recording.table, fields.raw_values = LazyEdnTable(recording.source, recording.table.limits), True
+        recording.table = LazyEdnTable(recording.source, recording.table.limits)
+        fields.raw_values = True
 
 
 def _is_long_list_append(sample: Sequence[tuple[int, Event]]) -> bool:
@@ -343,7 +350,8 @@ def _parse(
     limits: FileLimits,
 ) -> Iterator[Batch]:
     """Return the events of a file whose first lines are `consumed`. Most parsers are imported on demand."""
-    lines, blocks = chain(consumed, file), chain([b"".join(consumed)], file.read_blocks())
+    lines = chain(consumed, file)
+    blocks = chain([b"".join(consumed)], file.read_blocks())
     if form == "jsonl":
         return jsonl.parse_batches(blocks, fields, tail, limits)
     if form == "json":

@@ -171,7 +171,8 @@ class KeySplit:
     """A history partitioned by key. Keys are numbered by their number of operations, in ascending order."""
 
     def __init__(self, whole: History) -> None:
-        self.whole, columns = whole, whole.columns
+        self.whole = whole
+        columns = whole.columns
         self._indexes, self._events = group_by_key(columns.key, columns.events, len(columns.keys))
 
     def places(self, first: int, end: int) -> Sequence[int]:
@@ -180,7 +181,8 @@ class KeySplit:
 
     def part(self, number: int, *, lazily: bool = False) -> History:
         """Return the history of one key. Pass `lazily` if only a few of its operations will be accessed."""
-        indexes, events = self.places(number, number + 1), self._events.between(number, number + 1)
+        indexes = self.places(number, number + 1)
+        events = self._events.between(number, number + 1)
         operations = select_operations(self.whole.operations, indexes)
         if not lazily or len(indexes) < MIN_LAZY_OPERATIONS:
             operations = materialize_if_short(operations)
@@ -282,7 +284,9 @@ def _rank_operations(operations: list[Operation]) -> "tuple[list[Operation], Int
         if operation.return_time is not None
     ]
     endpoints.sort()
-    calls, returns, indexes = [0] * len(operations), [NEVER] * len(operations), [0] * len(operations)
+    calls = [0] * len(operations)
+    returns = [NEVER] * len(operations)
+    indexes = [0] * len(operations)
     order: list[int] = []
     events = array("q")
     for rank, (_, is_return, _, number) in enumerate(interruptible(endpoints)):

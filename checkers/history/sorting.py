@@ -36,7 +36,8 @@ def classify_disorder(recording: Recording, pairs: Pairs) -> Disorder:
     time = recording.time
     if recording.is_chronological() or _find_time_problem(recording, pairs):
         return Disorder.NONE
-    disorder, process = Disorder.NONE, recording.process
+    disorder = Disorder.NONE
+    process = recording.process
     last_of = {process[number]: number for number in _event_numbers(pairs)}
     latest_call = latest_return = min(time)
     busy_until, restarts = -1, False  # the last event of any process seen so far
@@ -60,12 +61,15 @@ def has_collapsed_times(history: History) -> bool:
     The signs are that all start or all end at one time, or that the ends are so late that they must be in another unit.
     Two operations may well share one of their times.
     """
-    operations, events = history.operations, history.columns.events
+    operations = history.operations
+    events = history.columns.events
     first, last = (next((~code for code in codes if code < 0), None) for codes in (events, reversed(events)))
     if first is None or last is None:
         return False
-    first_start, last_start = operations[0].call_time or 0, operations[-1].call_time or 0
-    first_end, last_end = operations[first].return_time or 0, operations[last].return_time or 0
+    first_start = operations[0].call_time or 0
+    last_start = operations[-1].call_time or 0
+    first_end = operations[first].return_time or 0
+    last_end = operations[last].return_time or 0
     shared_times = (first_start == last_start) + (first_end == last_end and first != last)
     has_two_units = first != last and first_end - last_start > UNIT_RATIO * max(last_end - first_end, first_start, 1)
     is_damaged = has_two_units or shared_times >= (1 if len(operations) > 2 else 2)
@@ -89,7 +93,8 @@ def _completed_pairs(recording: Recording, pairs: Pairs) -> Iterator[tuple[int, 
 
 def _find_time_problem(recording: Recording, pairs: Pairs) -> str:
     """Return why the events cannot be ordered by time, or ""."""
-    time, line = recording.time, recording.line
+    time = recording.time
+    line = recording.line
     for number in _event_numbers(pairs) if MISSING in time else ():
         if time[number] == MISSING:
             return f"{recording.source}:{line[number]}: no time; to be ordered by time, each call and return needs one"
@@ -111,7 +116,9 @@ class TimeOrder:
     def __init__(self, recording: Recording, pairs: Pairs) -> None:
         if problem := _find_time_problem(recording, pairs):
             raise HistoryError(problem)
-        self._recording, self._pairs, self._ties = recording, pairs, _find_ties(recording, pairs)
+        self._recording = recording
+        self._pairs = pairs
+        self._ties = _find_ties(recording, pairs)
         self._preferred_process = {timestamp: next(iter(tie)) for timestamp, tie in self._ties.items()}
         self.is_exact = all(len(tie) == 1 for tie in self._ties.values())
 
@@ -129,11 +136,14 @@ class TimeOrder:
         Ties are broken to agree with the witnesses. Where that is impossible, the next call of `relaxed_history` keeps
         the order of a process that the witnesses violate.
         """
-        required, process, tied_order = self._find_required_calls(witnesses), self._recording.process, dict[int, None]()
+        required = self._find_required_calls(witnesses)
+        process = self._recording.process
+        tied_order = dict[int, None]()
         for timestamp, tie in self._ties.items():
             remaining = {owner: deque(numbers) for owner, numbers in tie.items()}
             while remaining:
-                owner, visited = next(iter(remaining)), set[int]()
+                owner = next(iter(remaining))
+                visited = set[int]()
                 while owner not in visited:
                     visited.add(owner)
                     call = next(
@@ -151,11 +161,14 @@ class TimeOrder:
 
     def _find_required_calls(self, witnesses: Iterable[Iterable[Operation]]) -> dict[int, list[int]]:
         """For each tied return, return the last tied call of each process that a witness requires before it."""
-        time, line, process = self._recording.time, self._recording.line, self._recording.process
+        time = self._recording.time
+        line = self._recording.line
+        process = self._recording.process
         pairs = zip(self._pairs.calls, self._pairs.ends, strict=True)
         events: dict[object, tuple[int, int]] = {(process[c], line[c], time[c]): (c, end) for c, end in pairs}
         tied = (number for tie in self._ties.values() for numbers in tie.values() for number in numbers)
-        position, required = {number: position for position, number in enumerate(tied)}, {}
+        position = {number: position for position, number in enumerate(tied)}
+        required = {}
         for witness in witnesses:
             called: dict[int, dict[int, int]] = defaultdict(dict)
             for op in witness:
@@ -169,7 +182,8 @@ class TimeOrder:
 
     def _build_history(self, tied_order: Iterable[int]) -> History:
         """Return the history in time order. At equal times, calls come first, then `tied_order`, then returns."""
-        time, codes = self._recording.time, self._recording.code
+        time = self._recording.time
+        codes = self._recording.code
         keys = [
             (timestamp, RETURN if code & TYPE else CALL, 0)
             for timestamp, code in zip(interruptible(time), codes, strict=True)
@@ -185,7 +199,8 @@ def _sort_events(recording: Recording, pairs: Pairs, keys: list[tuple[int, int, 
     new_number = array("i", [MISSING]) * (len(order) + 1)  # so that MISSING stays MISSING
     for position, number in enumerate(interruptible(order)):
         new_number[number] = position
-    end_of, operation_of = dict(zip(pairs.calls, pairs.ends, strict=True)), dict[int, int]()
+    end_of = dict(zip(pairs.calls, pairs.ends, strict=True))
+    operation_of = dict[int, int]()
     sorted_pairs = Pairs(array("i"), array("i"), array("q"))
     for number in interruptible(order):
         if number in end_of:
@@ -205,7 +220,9 @@ def _find_ties(recording: Recording, pairs: Pairs) -> dict[int, dict[int, list[i
     """
     if not recording.has_sequential_processes:
         return {}
-    time, process, end_of = recording.time, recording.process, dict(_completed_pairs(recording, pairs))
+    time = recording.time
+    process = recording.process
+    end_of = dict(_completed_pairs(recording, pairs))
     ends = dict(zip(pairs.calls, pairs.ends, strict=True))
     calls = sorted(ends, key=lambda call: (time[call], max(time[call], time[max(call, ends[call])])))
     ties: dict[int, dict[int, list[int]]] = defaultdict(dict)

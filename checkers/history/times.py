@@ -37,7 +37,8 @@ class TimeFormatter:
             op.call_time is not None and (op.return_time is not None or not op.returned) for op in ops
         )
         ends = [time for op in ops for time in (op.call_time, op.return_time) if time is not None]
-        start, last = span.start, max([span.last, *ends])
+        start = span.start
+        last = max([span.last, *ends])
         self._in_ms = (
             self._has_times and all(isinstance(time, int) for time in ends) and last - start >= MIN_NANOSECOND_SPAN
         )

@@ -24,9 +24,13 @@ DURATION = r"(?a)(\d{1,19})(?:\.(\d+))? ?(ns|us|\u00b5s|ms|s)"
 UNIT_DIGITS = {"ns": 0, "us": 3, "\u00b5s": 3, "ms": 6, "s": 9}
 EXPECTED_TIME_FORMAT = "a time must be a number, or a date such as 2026-07-01T10:00:00.010Z"
 
-ZONED, LOCAL, CLOCK = "a date with a time zone", "a date without a time zone", "a time of day"
-WITH_UNIT, PLAIN = "a number with a unit", "a plain number"
-DECIMAL_COMMA, MAYBE_THOUSANDS = "a number with a decimal comma", "a number whose comma may separate thousands"
+ZONED = "a date with a time zone"
+LOCAL = "a date without a time zone"
+CLOCK = "a time of day"
+WITH_UNIT = "a number with a unit"
+PLAIN = "a plain number"
+DECIMAL_COMMA = "a number with a decimal comma"
+MAYBE_THOUSANDS = "a number whose comma may separate thousands"
 MAX_SPAN_WITHOUT_DATE_NS = 6 * 3600 * NS_PER_SECOND
 MASK_DIGITS = str.maketrans("123456789", "0" * 9)
 
@@ -85,7 +89,8 @@ def _parse_epoch_seconds(date_time: str, zone: str) -> int | None:
 
 def to_nanoseconds(times: Sequence[float]) -> "array[int]":
     """Convert fractional times to nanoseconds. The unit is assumed to be seconds, or smaller if that would overflow."""
-    unit, latest = NS_PER_SECOND, max(max(times), -min(times))
+    unit = NS_PER_SECOND
+    latest = max(max(times), -min(times))
     while unit > 1 and latest * unit >= MAX_TIME:
         unit //= 1000
     return array("q", [MISSING if time == MISSING else round(time * unit) for time in times])

@@ -116,7 +116,8 @@ class FrozenDict(dict[object, object]):
     __setitem__ = __delitem__ = __ior__ = update = pop = popitem = clear = setdefault = _raise_immutable
 
 
-TRUE, FALSE = Boolean(True), Boolean(False)
+TRUE = Boolean(True)
+FALSE = Boolean(False)
 ONLY_TUPLES = {tuple}
 PLAIN = frozenset({int, str, NoneType, Boolean, Unseen, msgspec.UnsetType})
 """Types whose values equal no value of another type in a history, so that they need no `exact_key`."""

@@ -92,7 +92,8 @@ def _make_unknown(outcome: ModelResult, reason: str) -> ModelResult:
 
 def _check_ignored_results(check: ModelCheck, outcome: ModelResult) -> None:
     """Raise ModelError if a valid history is not valid with an ignored field, named like a result, as the result."""
-    name, fields = check.loaded.possible_result, check.loaded.conventions.fields
+    name = check.loaded.possible_result
+    fields = check.loaded.conventions.fields
     if name is None or outcome.result.verdict is not Verdict.VALID:
         return
     with suppress(ModelError):
@@ -107,7 +108,8 @@ def _check_ignored_results(check: ModelCheck, outcome: ModelResult) -> None:
 
 def _require_same_verdict_as_text(check: ModelCheck, outcome: ModelResult) -> None:
     """Raise ModelError if the verdict changes when CSV cells that look like numbers are compared as text."""
-    verdict, ambiguous = outcome.result.verdict, check.loaded.ambiguous_number
+    verdict = outcome.result.verdict
+    ambiguous = check.loaded.ambiguous_number
     if ambiguous is None or verdict is Verdict.UNKNOWN or outcome.name in ARITHMETIC_MODELS:
         return
     if (other := recheck(check, reload(check, numbers="text"))) not in (verdict, None):

@@ -112,7 +112,8 @@ class ModelCheck(Struct, frozen=True):
             if name == RW_REGISTER and self.initial.is_default and anomaly and anomaly.rule == "garbage":
                 hints.append(INITIAL_VALUES_HINT)
             return replace(outcome, hint="; ".join([*hints, *self._suggest_isolation(name)]))
-        blocked, window = outcome.result.violation.blocked, outcome.result.violation.window
+        blocked = outcome.result.violation.blocked
+        window = outcome.result.violation.window
         if (
             ambiguity := self.loaded.ambiguity_if_invalid
             or self._find_truncated_cas(window)
@@ -143,7 +144,8 @@ class ModelCheck(Struct, frozen=True):
 
         Returns `outcome`, or the result of the recheck if that is unknown.
         """
-        loaded, verdict = self.loaded, outcome.result.verdict
+        loaded = self.loaded
+        verdict = outcome.result.verdict
         if loaded.order_by_time is None or verdict is Verdict.UNKNOWN:
             return outcome
         if verdict is Verdict.VALID and loaded.disorder is Disorder.OVERLAP:  # timestamps only allow more
@@ -185,13 +187,12 @@ class ModelCheck(Struct, frozen=True):
             history = mark_final_reads(history, self.loaded.final_events)
         if not self.initial.differs_by_key(name, self.loaded):
             return self._check_with_initial(history, name, self.initial.for_model(name, self.loaded))
-        model, outcomes = models.get(name), list[ModelResult]()
+        model = models.get(name)
+        outcomes = list[ModelResult]()
         initial_by_key = {} if self.initial.is_unknown else self.initial.by_key(self.loaded)
         normalized = history if self.results else normalize_history(history, model)  # which may drop results
-        parts, survey = (
-            [part for part in normalized.by_key() if has_completed_operation(part, model)],
-            ReplySurvey(normalized, model),
-        )
+        parts = [part for part in normalized.by_key() if has_completed_operation(part, model)]
+        survey = ReplySurvey(normalized, model)
         for part in parts:
             outcomes.append(
                 self._check_with_unknown_initial(part, name, survey)
@@ -236,7 +237,9 @@ class ModelCheck(Struct, frozen=True):
         self, history: History, name: str, initial: object, survey: ReplySurvey | None = None
     ) -> ModelResult:
         """Check the history with a known initial value. For a guessed register, also infer what its versions mean."""
-        engine, all_keys, meter = self.engine, self.all_keys, self.meter
+        engine = self.engine
+        all_keys = self.all_keys
+        meter = self.meter
         has_versions = self.is_guessed and not (self.counts_versions or self.isolation) and _has_versions(history, name)
         if has_versions and not self.results:
             name, result = check_versions(
@@ -261,7 +264,8 @@ class ModelCheck(Struct, frozen=True):
 
     def _find_truncated_cas(self, window: Sequence[Operation]) -> str:
         """Return an error message if the counterexample has a failed cas whose error may be cut off; otherwise ""."""
-        history, line = self.loaded.history, self.loaded.unterminated_cas_line
+        history = self.loaded.history
+        line = self.loaded.unterminated_cas_line
         if not line:
             return ""
         cas = max((op for op in history if op.returned), key=lambda op: op.return_rank)
@@ -309,13 +313,17 @@ class ModelCheck(Struct, frozen=True):
         meter = self.meter.part(steps=10 * max(len(history), MAX_OPERATIONS_FOR_HINT), share=0.5)
         weaker = replace(self, meter=meter, engine="auto", all_keys=False)
         if name in ("lock", "mutex"):
-            name, hint = "reentrant-lock", REENTRANT_HINT
+            name = "reentrant-lock"
+            hint = REENTRANT_HINT
         elif name in ("queue", "unordered-queue"):
-            name, hint = TOTAL_QUEUE, TOTAL_QUEUE_HINT
+            name = TOTAL_QUEUE
+            hint = TOTAL_QUEUE_HINT
         elif name == "bank" and not self.negative_balances:
-            weaker, hint = replace(weaker, negative_balances=True), OVERDRAFT_HINT
+            weaker = replace(weaker, negative_balances=True)
+            hint = OVERDRAFT_HINT
         elif name in ("set", "counter") and choose_consistency(history, models.get(name), self.consistency) is None:
-            weaker, hint = replace(weaker, consistency=EVENTUAL), EVENTUAL_HINT
+            weaker = replace(weaker, consistency=EVENTUAL)
+            hint = EVENTUAL_HINT
         else:
             return ""
         try:
@@ -329,7 +337,8 @@ class ModelCheck(Struct, frozen=True):
         Jepsen's own queue checkers require no order, so its files are ambiguous unless both models reject them. Other
         files only get a hint.
         """
-        history, is_jepsen = self.loaded.history, self.loaded.form in JEPSEN_FORMATS
+        history = self.loaded.history
+        is_jepsen = self.loaded.form in JEPSEN_FORMATS
         if not is_jepsen and len(history) > MAX_OPERATIONS_FOR_HINT:
             return as_queue
         meter = self.meter.part(steps=None if is_jepsen else 10 * MAX_OPERATIONS_FOR_HINT, share=0.5)

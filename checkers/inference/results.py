@@ -44,7 +44,8 @@ def resolve_names(check: ModelCheck) -> dict[str, str]:
 
     The user may write a name before or after `--rename`, in any case, or as one of its synonyms.
     """
-    history, renames = check.loaded.history, check.loaded.conventions.renames
+    history = check.loaded.history
+    renames = check.loaded.conventions.renames
     updates = {op.f for op in history.columns.examples} & UPDATE_NAMES if check.results else set()
     resolved: dict[str, str] = {}
     for name, meaning in check.results.items():
@@ -93,7 +94,8 @@ def _confirm_violation(check: ModelCheck, outcome: ModelResult, replies: dict[st
     """
     for f, reply in replies.items():
         for meaning in _list_alternative_meanings(f, reply, outcome.name):
-            verdict, description = _recheck(check, outcome, {f: meaning})[0], meanings.DESCRIPTIONS[meaning]
+            verdict = _recheck(check, outcome, {f: meaning})[0]
+            description = meanings.DESCRIPTIONS[meaning]
             if meaning in (meanings.ABSENT, meanings.PRESENT) and verdict is Verdict.VALID:
                 hint = f"false counts as a refusal; if {f} returns {description}, use --result {f}={meaning}"
                 return replace(outcome, hint="; ".join(filter(None, [outcome.hint, hint])))
@@ -106,7 +108,8 @@ def _confirm_violation(check: ModelCheck, outcome: ModelResult, replies: dict[st
 
 def _collect_replies(check: ModelCheck, model: str) -> dict[str, _Replies]:
     """Return the replies of the updates that return more than their argument, unless the user has explained them."""
-    history, fields = check.loaded.history, check.loaded.field_names
+    history = check.loaded.history
+    fields = check.loaded.field_names
     operations = history.operations
     names = {op.f for op in history.columns.examples if op.f in UPDATE_NAMES and op.f not in check.results}
     # A total may equal the argument. Only where there is no field for results is that the usual way to report none.

@@ -99,7 +99,8 @@ def _extend_model(model: Model, meanings: Mapping[str, str], model_names: Mappin
     def step(state: State, op: Operation) -> State | Illegal:
         if op.f not in meanings:
             return model.step(state, replace(op, f=model_names[op.f]) if model_names[op.f] != op.f else op)
-        meaning, is_blank = meanings[op.f], op.value is None or (op.f in DELETES and model.name != "set")
+        meaning = meanings[op.f]
+        is_blank = op.value is None or (op.f in DELETES and model.name != "set")
         value = ("" if model.name == "kv" else None) if is_blank else op.value
         update = Operation(
             f=model_names[op.f], value=value, status=op.status, version=op.version, actual=op.actual, call_time=0
@@ -142,7 +143,8 @@ def _value_in(model: Model, state: Any) -> Any:  # noqa: ANN401 - each model has
 
 def _is_right_result(model: Model, meaning: str, op: Operation, before: State, after: State) -> bool:
     """Return whether an update that led from `before` to `after` returned what it should."""
-    old, new = _value_in(model, before), _value_in(model, after)
+    old = _value_in(model, before)
+    new = _value_in(model, after)
     if meaning in (PREVIOUS, CURRENT):
         result = "" if op.result is None and model.name == "kv" else op.result
         return freeze(result) == freeze(old if meaning == PREVIOUS else new)

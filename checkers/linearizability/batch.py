@@ -45,12 +45,17 @@ class KeyDecisions:
     """The decisions for all keys that are checked separately, the smallest first. Each is made on demand."""
 
     def __init__(self, history: History, model: Model, engine: str, meter: Meter) -> None:
-        self._history, self._model, self._engine, self._meter = history, model, engine, meter
+        self._history = history
+        self._model = model
+        self._engine = engine
+        self._meter = meter
         self._shared_search = self._create_shared_search()
 
     def _create_shared_search(self) -> "FrontierSearch | None":
         """Return one compiled search for all keys, or None unless the search is the first engine to try."""
-        history, model, meter = self._history, self._model, self._meter
+        history = self._history
+        model = self._model
+        meter = self._meter
         if not history.columns.events or self._engine not in ("auto", "search"):
             return None
         has_strings = bool(model.splits_keys and model.appends)
@@ -148,11 +153,9 @@ class ValidKeys:
     relevant: Sequence[int]
 
     def __iter__(self) -> Iterator[Result]:
-        history, orders, relevant = (
-            self.split.whole,
-            self._group_by_key(self.decision.order),
-            self._group_by_key(self.relevant),
-        )
+        history = self.split.whole
+        orders = self._group_by_key(self.decision.order)
+        relevant = self._group_by_key(self.relevant)
         for number in range(self.count):
             indexes = self.split.places(number, number + 1)
             key = history.columns.key[indexes[0]]
@@ -170,7 +173,8 @@ class ValidKeys:
 
     def _group_by_key(self, indexes: Sequence[int]) -> dict[int, list[int]]:
         """Return the operation indexes grouped by key number, in their given order."""
-        key, groups = self.split.whole.columns.key, defaultdict(list)
+        key = self.split.whole.columns.key
+        groups = defaultdict(list)
         for index in indexes:
             groups[key[index]].append(index)
         return groups
@@ -186,7 +190,8 @@ def verify_batch(decisions: KeyDecisions, model: Model) -> ValidKeys | None:
         return None
     (keys, decision), split = batch, decisions.split
     with suppress(BudgetExceededError):  # a later key that is not linearizable can still be confirmed
-        indexes, all_relevant = split.places(0, keys), find_relevant_indexes(split.whole, model)
+        indexes = split.places(0, keys)
+        all_relevant = find_relevant_indexes(split.whole, model)
         if len(all_relevant) < len(split.whole):
             indexes = [*filter(set(all_relevant).__contains__, interruptible(indexes))]
         if is_valid_columnar_witness(decision, split.whole, indexes, model, by_key=True):

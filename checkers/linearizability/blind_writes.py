@@ -27,14 +27,17 @@ def find_latest_failing_cut(
     on how far back the cause is.
     """
     cut_points = find_cut_points(history, blocked, model) if model.overwrites else []
-    near, far, smallest = 0, 1, history
+    near = 0
+    far = 1
+    smallest = history
     while near < len(cut_points):
         far = min(far, len(cut_points))
         part = cut_at(history, cut_points[-far], model)
         if is_rejected(part):
             smallest = part
             break
-        near, far = far, 2 * far
+        near = far
+        far = 2 * far
     if smallest is history:
         return history, None
     for _ in range(REFINEMENTS):
@@ -43,7 +46,8 @@ def find_latest_failing_cut(
             break
         part = cut_at(history, cut_points[-middle], model)
         if is_rejected(part):
-            smallest, far = part, middle
+            smallest = part
+            far = middle
         else:
             near = middle
     return smallest, history.operations[cut_points[-far]]
@@ -71,7 +75,8 @@ def find_cut_points(history: History, blocked: Operation, model: Model) -> list[
         op for op in history if op.returned and not (model.is_read_only(op) or op.f in model.overwrites)
     ]  # in order of calls
     calls = [op.call_rank for op in others]
-    latest, returns = -1, []
+    latest = -1
+    returns = []
     for op in others:
         latest = max(latest, op.return_rank)
         returns.append(latest)

@@ -18,7 +18,8 @@ def decide(history: History, model: Model, meter: Meter) -> Decision | None:
     A queue or stack is never rejected here, but left to the queue engine. The answer is OUT_OF_BUDGET if the meter runs
     out.
     """
-    operations, observes = history.operations, model.observes
+    operations = history.operations
+    observes = model.observes
     state, step = make_in_place_step(model)
     order: list[int] = []
     for code in history.columns.events:

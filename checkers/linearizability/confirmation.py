@@ -119,7 +119,8 @@ def _replay_witness(
     history: History, indexes: Sequence[int], decision: Decision, model: Model, meter: Meter
 ) -> Sequence[Operation] | None:
     """Replay the decision's order and return its operations, or None if time runs out. Raises ModelError."""
-    order, error = history.at(decision.order), None
+    order = history.at(decision.order)
+    error = None
     can_use_columns = isinstance(model.step, BuiltInStep) and (
         isinstance(order, LazyOperations) or len(order) >= COLUMNAR_REPLAY_MIN_OPERATIONS
     )

@@ -35,7 +35,8 @@ def unfinished(result: Result, model: Model | str, meter: Meter | None = None) -
     Finding out whether an operation took effect can require a search. If the search exceeds its budget, the answer for
     that operation is "undecided". The harness uses `meter` to pass in its remaining budget; you can omit this argument.
     """
-    model, meter = wrap_model(get(model) if isinstance(model, str) else model), meter or Meter(Budget())
+    model = wrap_model(get(model) if isinstance(model, str) else model)
+    meter = meter or Meter(Budget())
     for part in result.keys or (result,):
         yield from _classify_key(part, model, meter)
 

@@ -47,7 +47,8 @@ def _verify_each_key(
 
     Under a time limit, a rejection gets a grace period for its confirmation.
     """
-    steps_before, span = 0, TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
+    steps_before = 0
+    span = TimeSpan(history.operations[0].call_time or 0, history.operations[-1].call_time or 0)
     for part, decision in decisions:
         may_time_out = decision.answer is Answer.NOT_LINEARIZABLE and meter.budget.seconds is not None
         with interruptible_by(meter.with_grace() if may_time_out else meter):

@@ -21,11 +21,13 @@ from splitbrain.checkers.linearizability.blind_writes import cut_at, find_cut_po
 from splitbrain.checkers.linearizability.decision import Answer, Decision
 from splitbrain.checkers.models import Illegal, Model
 
-RULES, PARTS = "rules", "parts"
+RULES = "rules"
+PARTS = "parts"
 WHY_RULES = "a few operations contradict each other, whatever else happened"
 WHY_PARTS = "a part of the history has no linearization by itself"
 MAX_TOTAL_OPERATIONS = 200_000  # in all projections, or in all segments
-MAX_SEGMENT_OPERATIONS, MAX_LOOKBACK = 400, 100
+MAX_SEGMENT_OPERATIONS = 400
+MAX_LOOKBACK = 100
 FEW_STATES = 32
 UNSATISFIABLE = ", which is illegal in every state that any order of the operations can reach"
 
@@ -142,7 +144,9 @@ def find_unsatisfiable(columns: Columns, model: Model) -> int:
 
 def _find_never_legal(kinds: dict[int, Operation], model: Model) -> dict[int, Operation]:
     """Return the kinds of operations that are illegal in every state reachable by them; none if states are many."""
-    reached, waiting, unmet = {exact_key(model.initial)}, [model.initial], dict(kinds)
+    reached = {exact_key(model.initial)}
+    waiting = [model.initial]
+    unmet = dict(kinds)
     while waiting and unmet:
         state = waiting.pop()
         for number, kind in interruptible(kinds.items()):

@@ -18,15 +18,16 @@ def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:
     to count the kinds. A built-in model is called once for each shape, which is all that it examines, or for each
     operation.
     """
-    columns, operations, all_indexes = history.columns, history.operations, range(len(history))
-    recorded, is_built_in_model = (
-        operations if isinstance(operations, RecordedOperations) else None,
-        is_built_in(model.observes),
-    )
+    columns = history.columns
+    operations = history.operations
+    all_indexes = range(len(history))
+    recorded = operations if isinstance(operations, RecordedOperations) else None
+    is_built_in_model = is_built_in(model.observes)
     if recorded is not None and is_built_in_model:
         examples, example_of = recorded.shapes
     elif columns.has_kinds or (recorded is None and not is_built_in_model):
-        examples, example_of = columns.kinds, columns.kind
+        examples = columns.kinds
+        example_of = columns.kind
     else:
         # These outcomes always matter to a built-in data type, which saves most calls.
         relevant_statuses = () if not model.datatype else ("ok",) if model.reads else ("ok", "info")

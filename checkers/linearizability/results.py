@@ -52,7 +52,8 @@ def drop_partial_key_count(result: Result) -> str:
     if source is None:
         return result.reason
     invalid = _count_keys([part for part in result.keys if part.verdict is Verdict.INVALID])
-    checked, total = _count_keys(result.keys), len(source.history.columns.keys)
+    checked = _count_keys(result.keys)
+    total = len(source.history.columns.keys)
     return (
         result.reason if checked == total else result.reason.replace(f" {_format_share(invalid, checked, total)}.", "")
     )

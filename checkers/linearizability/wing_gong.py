@@ -25,8 +25,10 @@ if TYPE_CHECKING:
     import networkx as nx
 
 NAME = "reference"
-BYTES_PER_FRAME, BYTES_PER_CACHE_ENTRY = 500, 300
-BYTES_PER_NODE, BYTES_PER_EDGE = 600, 130
+BYTES_PER_FRAME = 500
+BYTES_PER_CACHE_ENTRY = 300
+BYTES_PER_NODE = 600
+BYTES_PER_EDGE = 130
 
 
 class Configuration(msgspec.Struct):
@@ -146,7 +148,8 @@ class _Reductions:
     """Rules that skip part of the search without changing its answer."""
 
     def __init__(self, operations: Sequence[Operation], model: Model) -> None:
-        self._operations, self._model = operations, model
+        self._operations = operations
+        self._model = model
         self._normalize = model.normalizer(operations) if model.normalizer is not None else None
         self._is_read = [model.is_read_only(op) for op in interruptible(operations)]
         self._commutes = [model.commutes is not None and model.commutes(op) for op in interruptible(operations)]
@@ -194,7 +197,8 @@ class _Cache:
 
     def __init__(self, operation_count: int, meter: Meter) -> None:
         self._visited: set[tuple[int, object]] = set()
-        self._entry_size, self._meter = operation_count // 8 + BYTES_PER_CACHE_ENTRY, meter
+        self._entry_size = operation_count // 8 + BYTES_PER_CACHE_ENTRY
+        self._meter = meter
 
     def add(self, linearized: int, state: State) -> bool:
         """Add a configuration, and return whether it is new. Raises BudgetExceededError."""

@@ -28,7 +28,8 @@ def replay(
     """
     meter = meter or Meter(Budget())
     state, step = make_in_place_step(model)
-    stride, latest_call = BUILT_IN_STEPS_PER_CHARGE if model.datatype else 1, -1
+    stride = BUILT_IN_STEPS_PER_CHARGE if model.datatype else 1
+    latest_call = -1
     linearized = set[int]()
     for number, operation in enumerate(interruptible(witness)):
         call = operation.call_rank
@@ -58,7 +59,9 @@ def is_valid_columnar_witness(
 
     If `by_key`, each key has a separate state, and real time is compared only within a key.
     """
-    columns, order, returned = history.columns, as_words(decision.order), make_array(len(history))
+    columns = history.columns
+    order = as_words(decision.order)
+    returned = make_array(len(history))
     key, keys = (columns.key, len(columns.keys)) if by_key else (make_array(len(history)), 1)
     if not respects_real_time(order, as_words(relevant), columns.events, key, keys, returned):
         return False

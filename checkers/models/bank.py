@@ -21,7 +21,8 @@ from splitbrain.checkers.models.multi_register import are_pairs
 from splitbrain.checkers.models.schema import LIST, MAP, NULL, NUMBER, Field, Schema, type_of
 
 MAX_EXACT_DIGITS = 14  # a float with more digits is treated as the result of arithmetic, not as a decimal literal
-SMALLEST_UNIT, MAX_ROUNDING_ERROR = Fraction(1, 10**4), Fraction(1, 10**6)
+SMALLEST_UNIT = Fraction(1, 10**4)
+MAX_ROUNDING_ERROR = Fraction(1, 10**6)
 
 
 class Amount(Fraction):
@@ -129,7 +130,8 @@ def _make_wrong_total_finder(initial: State, overdrafts: bool) -> FindAnomaly:
             if isinstance(total, str):
                 return Anomaly((op,), op, f", but {total}")
             if expected is None:
-                first, expected = (op,), total
+                first = (op,)
+                expected = total
             if total != expected:
                 source = f"process {first[0].process} found" if first else "there was"
                 core = tuple(sorted((*first, op), key=lambda op: op.call_rank))

@@ -116,7 +116,8 @@ def _out_of_bounds_finder(initial: int) -> FindAnomaly:
         adds = [op for op in interruptible(operations) if op.f == "add" and op.status != "fail"]
         if any(type(op.value) is not int for op in interruptible(adds)):
             return None  # no bounds can be computed; the step function reports the malformed operation
-        called, returned = _PrefixSums(adds, lambda op: op.call_rank), _PrefixSums(adds, lambda op: op.return_rank)
+        called = _PrefixSums(adds, lambda op: op.call_rank)
+        returned = _PrefixSums(adds, lambda op: op.return_rank)
         reporting = [op for op in interruptible(operations) if op.returned and reports_total(op)]
         for op in interruptible(sorted(reporting, key=lambda op: op.return_rank)):
             called_positive, called_negative = called.sums_before(op.return_rank)
@@ -124,7 +125,8 @@ def _out_of_bounds_finder(initial: int) -> FindAnomaly:
             low = initial + returned_positive + called_negative
             high = initial + called_positive + returned_negative
             if op.f == "add":  # its own addition counts in full
-                low, high = low + max(0, op.value), high + min(0, op.value)
+                low = low + max(0, op.value)
+                high = high + min(0, op.value)
             is_integer = type(op.result) is int
             if not (low <= op.result <= high if is_integer else type(op.result) not in PLAIN):
                 return _build_out_of_bounds_anomaly(op, low, high, adds)

@@ -190,7 +190,8 @@ def _fits_register(ops: Operations) -> bool:
     Judges by a sample, and is also true if that has no writes, or writes collections.
     """
     sample = ops[:SAMPLE_SIZE]
-    read, written = _results(sample, "read"), [op.value for op in sample if op.f == "write"]
+    read = _results(sample, "read")
+    written = [op.value for op in sample if op.f == "write"]
     written += [value for op in sample if op.f == "cas" and isinstance(op.value, tuple) for value in op.value]
     return not written or any(map(_is_collection, written)) or not any(map(_is_collection, read))
 

@@ -32,7 +32,8 @@ from splitbrain.checkers.models.model import Anomaly, Predicate, State
 INSERTIONS = frozenset({"enqueue", "push", "add"})
 RETRIEVALS = frozenset({"dequeue", "pop", "read"})
 
-_call_rank, _return_rank = attrgetter("operation.call_rank"), attrgetter("operation.return_rank")
+_call_rank = attrgetter("operation.call_rank")
+_return_rank = attrgetter("operation.return_rank")
 
 
 def as_items(value: State) -> tuple[State, ...]:
@@ -130,9 +131,12 @@ class _Cell:
 
     def add(self, update: Update) -> None:
         """Add an update. Updates are added in order of their calls."""
-        returns, value, return_rank = self.last_return_by_value, update.value, update.operation.return_rank
+        returns = self.last_return_by_value
+        value = update.value
+        return_rank = update.operation.return_rank
         if update.appended:
-            returns, value = self.last_return_by_suffix, str(value)
+            returns = self.last_return_by_suffix
+            value = str(value)
             self.suffix_lengths.add(len(value))
         returns[value] = max(return_rank, returns.get(value, -1))
         while self.ranks and self.ranks[-1] > return_rank:
@@ -165,10 +169,12 @@ def find_stale_observations(
     updates: Iterable[Update], observations: Iterable[Observation], initial: Callable[[Hashable], Hashable]
 ) -> Iterator[StaleObservation]:
     """Yield the impossible observations in order of their returns. `initial` returns what a cell held initially."""
-    cells, remaining_updates = defaultdict[Hashable, _Cell](_Cell), interruptible(sorted(updates, key=_call_rank))
+    cells = defaultdict[Hashable, _Cell](_Cell)
+    remaining_updates = interruptible(sorted(updates, key=_call_rank))
     update = next(remaining_updates, None)
     for observation in interruptible(sorted(observations, key=_return_rank)):
-        cell, op = cells[observation.cell], observation.operation
+        cell = cells[observation.cell]
+        op = observation.operation
         while update and update.operation.call_rank < op.return_rank:
             cells[update.cell].add(update)
             update = next(remaining_updates, None)
@@ -189,7 +195,8 @@ def as_anomaly(
     `overwrites` names the blind writes. `projection` holds the cell if it is a projection of the model. Otherwise, an
     update that is not blind makes the anomaly `relaxed`.
     """
-    op, value = stale.observation.operation, format_value(stale.observation.value)
+    op = stale.observation.operation
+    value = format_value(stale.observation.value)
     location = f" in {format_key(stale.observation.cell)}" if projection else ""
     if stale.overwritten is None:
         return Anomaly((op,), op, f", but nothing had written {value}{location}", projection)

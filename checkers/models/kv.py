@@ -13,7 +13,9 @@ from splitbrain.checkers.history.values import UNSEEN
 from splitbrain.checkers.models.hints import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, Predicate, Projections, State, freeze_initial
 
-GETS, PUTS, APPENDS = frozenset({"get"}), frozenset({"put"}), frozenset({"append"})
+GETS = frozenset({"get"})
+PUTS = frozenset({"put"})
+APPENDS = frozenset({"append"})
 
 
 def kv(initial: object = None) -> Model:
@@ -154,8 +156,10 @@ def visible_appends(start: str, operations: Iterable[Operation]) -> Iterator[tup
     for op in interruptible(operations):
         strings_by_key[op.key][op.f].add(op.result if op.f == "get" else op.value)
     for key, strings in interruptible(strings_by_key.items()):
-        bases, appended = {start, *strings["put"]}, strings["append"] - {""}
-        match_base, match_append = _make_substring_matcher(bases - {""}), _make_substring_matcher(appended)
+        bases = {start, *strings["put"]}
+        appended = strings["append"] - {""}
+        match_base = _make_substring_matcher(bases - {""})
+        match_append = _make_substring_matcher(appended)
         for result, following in interruptible(pairwise([*sorted(strings["get"]), ""])):
             if following.startswith(result):
                 continue
@@ -168,7 +172,8 @@ def visible_appends(start: str, operations: Iterable[Operation]) -> Iterator[tup
 
 def _make_substring_matcher(pieces: set[str]) -> Callable[[str, int], set[str]]:
     """Return a function that, given a string and an offset, returns the `pieces` that occur at that offset."""
-    head, sizes = min(map(len, pieces), default=0), defaultdict(set)
+    head = min(map(len, pieces), default=0)
+    sizes = defaultdict(set)
     for piece in pieces:
         sizes[piece[:head]].add(len(piece))
     return lambda string, offset: (
@@ -193,7 +198,8 @@ def _make_string_satisfiable(initial: State) -> Callable[[Iterable[Operation]], 
         suffixes_by_key = {key: tuple(suffixes) for key, suffixes in appended.items()}
 
         def is_possible(operation: Operation) -> bool:
-            string, key = operation.result, operation.key
+            string = operation.result
+            key = operation.key
             if operation.f != "get" or operation.status != "ok" or string == initial or string in puts.get(key, ()):
                 return True
             return isinstance(string, str) and string.endswith(suffixes_by_key.get(key, ()))

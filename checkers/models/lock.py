@@ -39,7 +39,8 @@ from splitbrain.checkers.models.replies.owners import infer_owners, refuse_reque
 from splitbrain.checkers.models.schema import NULL, NUMBER, STRING, Schema
 
 OPERATIONS = frozenset({"acquire", "release"})
-TOKEN_FIELD, TOKEN_LIKE_FIELD = "(?i)token|fenc", "(?i)epoch|revision|version|sequence"
+TOKEN_FIELD = "(?i)token|fenc"
+TOKEN_LIKE_FIELD = "(?i)epoch|revision|version|sequence"
 
 
 def lock(initial: object = None) -> Model:

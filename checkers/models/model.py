@@ -250,7 +250,8 @@ class Model(Hints):
         `name` is one of the parts that `projections` defines.
         """
         assert self.projections is not None, "only models with projections are projected"
-        project, simpler = self.projections.project, self.projections.model(name)
+        project = self.projections.project
+        simpler = self.projections.model(name)
 
         def step(state: State, operation: Operation) -> State | Illegal:
             projected = project(name, operation)

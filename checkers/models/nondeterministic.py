@@ -91,7 +91,8 @@ class _TypedState:
     __slots__ = ("key", "state")
 
     def __init__(self, key: object, state: State) -> None:
-        self.key, self.state = key, state
+        self.key = key
+        self.state = state
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, _TypedState) and self.key == other.key

@@ -77,7 +77,8 @@ def _explain_vacuity(history: History) -> str:
 
 
 class _PredicateSchema(TransactionSchema):
-    actions, list_types = PREDICATE_ACTIONS, (tuple, frozenset)
+    actions = PREDICATE_ACTIONS
+    list_types = (tuple, frozenset)
 
     def may_be_spelling(self, op: Operation, is_numeral: bool) -> bool:
         return True  # drivers return rows in many shapes, so a wrong type does not prove corruption

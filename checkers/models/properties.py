@@ -11,7 +11,8 @@ from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.models.hooks import Hooks, hooks_of
 from splitbrain.checkers.models.model import Model, ModelError, State
 
-TOTAL_QUEUE, LOG = "total-queue", "log"
+TOTAL_QUEUE = "total-queue"
+LOG = "log"
 LINEARIZABLE, EVENTUAL = CONSISTENCIES = "linearizable", "eventual"
 EVENTUAL_DATATYPES = ("set", "counter")
 BROADCAST, FINAL_READ = "broadcast", "final-read"
@@ -21,7 +22,8 @@ WATCH, SCAN, FEED = WATCH_MODELS = "watch", "scan", "feed"
 FINAL_WATCH = "final-watch"
 """A `watch` by which the stream should have caught up with every acknowledged write."""
 WATCH_OPERATIONS = frozenset({"put", "put-many", "put_many", "delete", "scan", "watch", FINAL_WATCH})
-REDELIVERS, SESSION_SCANS = "redelivers", "session-scans"
+REDELIVERS = "redelivers"
+SESSION_SCANS = "session-scans"
 RELAXATIONS = REDELIVERS, SESSION_SCANS, f"{REDELIVERS},{SESSION_SCANS}"
 """The weaker consistencies of a store with revisions."""
 WeakConsistency = Literal["eventual", "redelivers", "session-scans", "redelivers,session-scans"]

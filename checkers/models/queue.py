@@ -46,7 +46,8 @@ def _make_model(
     name: str, initial: object, empty: State, step: Step, insert: str = "enqueue", remove: str = "dequeue"
 ) -> Model:
     """Build a queue or stack model whose initial state results from inserting the values of `initial` into `empty`."""
-    start, state = as_items(freeze_initial(name, initial)), empty
+    start = as_items(freeze_initial(name, initial))
+    state = empty
     for value in start:
         state = step(state, Operation(f=insert, value=value, call_time=0))
     return Model(

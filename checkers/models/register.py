@@ -289,7 +289,8 @@ def _make_step(register_step: Step, start: State) -> Step:
             return ILLEGAL
         if is_update(operation) and after == start:  # the key may have been deleted, which can reset its version
             return after, NO_VERSION
-        min_version, reported = version + is_update(operation), binding_version(operation, start)
+        min_version = version + is_update(operation)
+        reported = binding_version(operation, start)
         if reported is None:
             return after, min_version
         return (after, reported) if reported >= min_version else ILLEGAL
@@ -336,7 +337,8 @@ def _insert_unversioned(
     order: list[Operation], unversioned: list[Operation], version_of: Mapping[State, int]
 ) -> list[Operation]:
     """Insert the updates of unknown version into `order`, each as early as real time and the known versions allow."""
-    earliest, returns = [0] * len(order), NEVER
+    earliest = [0] * len(order)
+    returns = NEVER
     for index in interruptible(reversed(range(len(order)))):
         returns = earliest[index] = min(returns, order[index].return_rank)
     waiting = deque(sorted(unversioned, key=lambda op: op.call_rank))

@@ -8,7 +8,12 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.values import Boolean
 
-NULL, NUMBER, STRING, BYTES, LIST, MAP = "null", "a number", "a string", "bytes", "a list", "a map"
+NULL = "null"
+NUMBER = "a number"
+STRING = "a string"
+BYTES = "bytes"
+LIST = "a list"
+MAP = "a map"
 TYPE_NAMES: tuple[tuple[tuple[type, ...], str], ...] = (
     ((type(None),), NULL),
     ((str,), STRING),

@@ -61,7 +61,8 @@ from splitbrain.checkers.models.replies.normalize import normalize_replies
 from splitbrain.checkers.models.schema import LIST, NULL, NUMBER, Field, Schema, type_of
 
 READS = frozenset({"contains", "read"})
-ABSENT, PRESENT = 0, 1
+ABSENT = 0
+PRESENT = 1
 MAX_ELEMENTS_SHOWN = 3  # further missing elements are only counted
 
 
@@ -236,7 +237,8 @@ def _new_observations(reads: Iterable[Operation], changes: Iterable[Operation]) 
 
 def _as_anomaly(stale: StaleObservation) -> Anomaly:
     """Return the anomaly for a read of an element that was never added, or was removed and not added again."""
-    op, element = stale.observation.operation, stale.observation.cell
+    op = stale.observation.operation
+    element = stale.observation.cell
     if stale.overwritten is None:
         return Anomaly((op,), op, f", but nothing had added {format_value(element)}", (element,))
     update = stale.overwritten.operation
@@ -383,10 +385,12 @@ def _earliest_add(candidates: frozenset[Hashable], adds: Mapping[Hashable, Opera
 
 def _build_disagreement_anomaly(first: _Read, second: _Read, adds: Mapping[Hashable, Operation]) -> Anomaly | None:
     """Return the contradiction between two reads that each lack an element of the other."""
-    op, other = _earliest_add(first.members - second.members, adds), _earliest_add(second.members - first.members, adds)
+    op = _earliest_add(first.members - second.members, adds)
+    other = _earliest_add(second.members - first.members, adds)
     if op is None or other is None:
         return None
-    a, b = format_value(op.value), format_value(other.value)
+    a = format_value(op.value)
+    b = format_value(other.value)
     sentence = f", but the reads disagree on the order: one has {a} but not {b}, another has {b} but not {a}"
     return _make_anomaly((op, other, first.operation, second.operation), sentence, _element_pair(op, other))
 
@@ -423,7 +427,8 @@ def _make_anomaly(core: Iterable[Operation], sentence: str, projection: Hashable
 
 BEFORE, ADD, DURING, REMOVE, AFTER = range(5)  # the order of linearization points with the same rank
 LinearizationPoint = tuple[int, int, Operation]
-_call_rank, _return_rank = attrgetter("call_rank"), attrgetter("return_rank")
+_call_rank = attrgetter("call_rank")
+_return_rank = attrgetter("return_rank")
 
 
 def parse_contains_result(contains: Operation) -> bool:
@@ -449,14 +454,17 @@ class _ElementHistory(Struct, gc=False):
 
     def presence_intervals(self) -> list[tuple[int, int]]:
         """Return the shortest interval of presence for each feasible order: remove after add, and remove before add."""
-        adds, removes, hits = self.adds, self.removes, self.hits
+        adds = self.adds
+        removes = self.removes
+        hits = self.hits
         earliest = -1 if self.is_initial else adds[0].call_rank if adds else NEVER
         start = -1 if self.is_initial else min(map(_return_rank, adds + hits), default=NEVER)
         if start < earliest:
             return []
         if not removes:
             return [(start, NEVER)]
-        end, remove = max(earliest, *map(_call_rank, removes + hits)), removes[0]
+        end = max(earliest, *map(_call_rank, removes + hits))
+        remove = removes[0]
         last = [(min(start, end), end)] if end < remove.return_rank else []
         return [*last, (start, NEVER)] if remove.call_rank < start else last
 

@@ -23,7 +23,8 @@ Actions = Mapping[str, str]
 """The names that steps may have in a history, each with its canonical action. Messages use the first name."""
 _ACTIONS: Actions = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
 
-LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
+LIST_APPEND = "list-append"
+RW_REGISTER = "rw-register"
 Store = frozenset[tuple[State, Any]]
 
 
@@ -46,7 +47,8 @@ def steps_with_raw_reads(operation: Operation, are_lists: bool, actions: Actions
 
     An operation other than `txn` with neither argument nor result has no steps.
     """
-    invocation, reply = operation.value, operation.result
+    invocation = operation.value
+    reply = operation.result
     if invocation is None and reply is None and operation.f != "txn":  # such as Jepsen's :init
         return []
     parse = partial(parse_steps, are_lists=are_lists, actions=actions)

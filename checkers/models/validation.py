@@ -24,10 +24,12 @@ from splitbrain.checkers.models.model import Hints, Projections, freeze_initial
 from splitbrain.checkers.models.register import require_cas_pairs
 
 # the first 32 calls of a user's step are repeated, then every 16th
-INITIAL_PURITY_CHECKS, PURITY_CHECK_INTERVAL = 32, 16
+INITIAL_PURITY_CHECKS = 32
+PURITY_CHECK_INTERVAL = 16
 MAX_CACHED_OPERATIONS = 100_000  # the size of the cache of thawed operations
 UNFROZEN_TYPES = PLAIN - {Boolean}
-MAX_PROBED_OPERATIONS, MAX_PROBES = 100, 400
+MAX_PROBED_OPERATIONS = 100
+MAX_PROBES = 400
 PACKAGE = f"{__package__}."
 HINT_DEFAULTS = {field.name: field.default for field in fields(Hints)}
 HINTS_TIED_TO_INITIAL = (
@@ -51,7 +53,10 @@ class ModelRaisedError(ModelError):
 
     def __init__(self, model: str, action: str, operation: Operation, detail: str) -> None:
         super().__init__(" ".join(f"model {model} {action} on [{operation}]: {detail}".split()))
-        self.model, self.action, self.operation, self.detail = model, action, operation, detail
+        self.model = model
+        self.action = action
+        self.operation = operation
+        self.detail = detail
 
 
 def wrap_model(model: Model) -> Model:
@@ -98,7 +103,8 @@ def _drop_stale_hints(model: Model) -> Model:
     if model.step is not original.step:
         stale = HINTS_TIED_TO_STEP
     elif exact_key(model.initial) != exact_key(original.initial):
-        model, stale = replace(model, initial=freeze_initial(model.name, model.initial)), HINTS_TIED_TO_INITIAL
+        model = replace(model, initial=freeze_initial(model.name, model.initial))
+        stale = HINTS_TIED_TO_INITIAL
     elif model.projections is not original.projections:  # anomalies refer to projections by name
         stale = ("find_anomaly",)
     unset: dict[str, Any] = {
@@ -130,7 +136,8 @@ def report_model_errors(model: Model, history: History) -> Iterator[None]:
     try:
         yield
     except ModelRaisedError as error:
-        name, columns = kind_key(error.operation), history.columns
+        name = kind_key(error.operation)
+        columns = history.columns
         op = columns.kinds[columns.names.index(name)] if name in columns.names else error.operation
         located = ModelRaisedError(error.model, error.action, op, error.detail)
         raise ModelError(f"{history.where(op)}: {located}") from error.__cause__
@@ -233,7 +240,9 @@ class UserStep:
     """A user's step, with validation. It compares by identity, so cached transitions are not reused across checks."""
 
     def __init__(self, model: Model, thawer: Callable[[Operation], Operation]) -> None:
-        self.model, self._thawer, self._call_count = model, thawer, 0
+        self.model = model
+        self._thawer = thawer
+        self._call_count = 0
         self._initial = () if getattr(model.step, "calls_user_code", False) else (model.initial,)
         self._key_reads: list[bool] = []
 

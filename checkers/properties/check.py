@@ -16,7 +16,8 @@ from splitbrain.checkers.properties.watch import check as watch
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
 
-ENGINE, WHY = "properties", "the model requires no linearization"
+ENGINE = "properties"
+WHY = "the model requires no linearization"
 
 
 class _Checker(NamedTuple):
@@ -63,7 +64,8 @@ def check_properties(history: History, model: Model, all_keys: bool) -> Result:
 
     Raises ModelError for a malformed operation, and BudgetExceededError.
     """
-    checker, size = _CHECKERS[model.datatype], len(history)
+    checker = _CHECKERS[model.datatype]
+    size = len(history)
     result = partial(Result, engine=ENGINE, why=WHY, operations=size)
     contradictions: list[Contradiction] = []
     undecided: list[Undecided] = []
@@ -95,7 +97,8 @@ def check_properties(history: History, model: Model, all_keys: bool) -> Result:
 
 def _build_violation(contradiction: Contradiction, history: History, model: Model) -> Violation:
     key, anomaly, sentence, blocked, others = contradiction
-    operations, window = history.operations, {op.call_rank: op for op in (*others, blocked)}
+    operations = history.operations
+    window = {op.call_rank: op for op in (*others, blocked)}
     where = f" ({PurePath(history.source).name}:{blocked.line})" if blocked.line else ""
     return PropertyViolation(
         key=key,

@@ -48,11 +48,13 @@ def find_counter_violations(history: History, model: Model) -> Iterator[Finding 
 def _find_violations(
     history: History, model: Model, make_check: Callable[[_Object], _CheckRead]
 ) -> Iterator[Finding | Caveat]:
-    marked, checked = sum(op.recorded_as == FINAL_READ for op in history), 0
+    marked = sum(op.recorded_as == FINAL_READ for op in history)
+    checked = 0
     # A process that crashed never came to its final read.
     crashed = {process for process, op in {op.process: op for op in history}.items() if op.status == "info"}
     for part in history.by_key() if history else ():
-        operations, key = list(part), part.columns.keys[0]
+        operations = list(part)
+        key = part.columns.keys[0]
         adds = [op for op in operations if op.f == "add"]
         reads = [op for op in operations if op.f == "read" and op.status == "ok"]
         updated = max((op.return_rank if op.returned else op.call_rank for op in adds), default=-1)
@@ -98,7 +100,8 @@ def _make_set_check(subject: _Object) -> _CheckRead:
     def check_read(read: Operation) -> Finding | None:
         if not isinstance(read.result, tuple | frozenset | None):
             raise ModelError(f"{history.where(read)}: read returned {format_value(read.result)}; expected a list")
-        elements, subject = as_elements(read.result), f"the final read of process {read.process}"
+        elements = as_elements(read.result)
+        subject = f"the final read of process {read.process}"
         check_deadline(len(elements))
         if unexpected := sorted(elements - attempted, key=repr):
             written = chain(initial, (op.value for op in history if op.f == "add"))

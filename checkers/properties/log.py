@@ -35,7 +35,8 @@ def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat
 
 
 def _check_logs(history: History, *, has_offsets: bool) -> Iterator[Finding | Caveat]:
-    logs, is_consistent = Logs(history, has_offsets=has_offsets), True
+    logs = Logs(history, has_offsets=has_offsets)
+    is_consistent = True
     proofs = _find_commit_proofs(logs)
     if logs.unrecorded_poll is not None:
         where = history.where(history.operations[logs.unrecorded_poll])
@@ -87,7 +88,8 @@ def _find_cycle(history: History, logs: Logs) -> Contradiction | None:
         TopologicalSorter(polled).prepare()
     except CycleError as error:
         cycle = error.args[1]  # the first and the last are the same
-        value, (blocked, *others) = polled[cycle[1]][cycle[0]], (history.operations[i] for i in cycle[1:])
+        value = polled[cycle[1]][cycle[0]]
+        (blocked, *others) = (history.operations[i] for i in cycle[1:])
         relation = "each other's records" if len(others) == 1 else "the records of one another in a cycle"
         sentence = (
             f"process {blocked.process} polled {format_value(value)} of process {others[-1].process}, and "
@@ -101,7 +103,10 @@ class _LogCheck:
     """The check of one log. Each step relies on the earlier ones having found nothing."""
 
     def __init__(self, history: History, logs: Logs, log: Log, proofs: dict[int, Poll]) -> None:
-        self._history, self._logs, self._log, self._proofs = history, logs, log, proofs
+        self._history = history
+        self._logs = logs
+        self._log = log
+        self._proofs = proofs
         self._committed = [
             append
             for append in log.appends
@@ -131,7 +136,8 @@ class _LogCheck:
             if other.status == "fail":
                 self._appends[append.value] = append
             elif other is not append and append.status != "fail":
-                where, value = self._history.where(self._history.operations[append.index]), format_value(append.value)
+                where = self._history.where(self._history.operations[append.index])
+                value = format_value(append.value)
                 raise ModelError(f"{where}: {value} is appended to this key again; the model log needs unique values")
         for append in interruptible(self._committed):
             if append.offset is not None and (found := self._place(append.offset, append.value, append)):
@@ -140,7 +146,9 @@ class _LogCheck:
 
     def _place_polls(self) -> Contradiction | None:
         """Record the offsets that polls returned, and find a record that cannot have been appended by then."""
-        appends, offsets, polled = self._appends, self._offsets, self._polled
+        appends = self._appends
+        offsets = self._offsets
+        polled = self._polled
         for poll in interruptible(self._log.polls):
             for offset, value in poll.records:
                 append = appends.get(value)
@@ -185,14 +193,17 @@ class _LogCheck:
         """Find a poll whose records are not the consecutive ones from its start."""
         known = sorted(self._records)
         for poll in interruptible(self._log.polls):
-            start, previous = poll.start, poll.previous
+            start = poll.start
+            previous = poll.previous
             has_rewound = previous is not None and previous.may_be_rewound and poll.records[0][0] == known[0]
             if start is None or has_rewound or (previous is not None and not _precedes(previous, poll)):
-                start, previous = poll.records[0][0], None
+                start = poll.records[0][0]
+                previous = None
             for position, (offset, value) in enumerate(poll.records, bisect_left(known, start)):
                 if offset < start or known[position] != offset:
                     return self._report_jump(poll, previous, (offset, value), start, known[position:])
-                start, previous = offset + 1, None
+                start = offset + 1
+                previous = None
         return None
 
     def _report_jump(
@@ -200,7 +211,8 @@ class _LogCheck:
     ) -> Contradiction:
         """Describe a record that is not the first of those `following` from the offset `start`."""
         position = "the beginning" if start == BEGINNING else f"offset {start}"
-        what, earlier = f"was at {position} and polled {_describe(*record)}", [previous] if previous else []
+        what = f"was at {position} and polled {_describe(*record)}"
+        earlier = [previous] if previous else []
         if record[0] < start:
             return self._report(AnomalyName.OUT_OF_ORDER, poll, f"{what}: out of order", *earlier)
         value, source = self._records[following[0]]
@@ -237,7 +249,8 @@ class _LogCheck:
 
         A consumer begins where the system tells it to, and that may be after the records of an unanswered poll.
         """
-        log, operations = self._log, self._history.operations
+        log = self._log
+        operations = self._history.operations
         unpolled = [append for append in self._committed if append.value not in self._polled]
         if not unpolled:
             return None

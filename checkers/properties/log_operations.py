@@ -20,7 +20,8 @@ from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.properties.rows import Row, list_rows
 
 Records = Sequence[tuple[int, object]]
-_LISTS, _MAPS = (tuple, list), (Map, dict)
+_LISTS = (tuple, list)
+_MAPS = (Map, dict)
 BEGINNING = -NEVER  # the offset to which a consumer seeks
 _ANY_LOG = object()
 _SEND, _POLL = (frozenset({name, f":{name}", Word(f":{name}")}) for name in ("send", "poll"))
@@ -102,7 +103,9 @@ class Logs:
 
     def _add(self, op: Row) -> None:
         """Add an operation. Raises LookupError, TypeError or ValueError if it is malformed."""
-        f, status, process = op.f, op.status, op.process
+        f = op.f
+        status = op.status
+        process = op.process
         if status == "info":
             op.end = NEVER
         if f == "append":
@@ -145,7 +148,9 @@ class Logs:
             poll.may_be_rewound = self.has_unknown_seeks = True
 
     def _add_steps(self, op: Row) -> None:
-        steps, sends, polls = op.value, 0, 0
+        steps = op.value
+        sends = 0
+        polls = 0
         replies = op.result if op.status == "ok" else _pad_replies(steps, op.result)
         if op.key is not None or len(steps) != len(replies):
             raise ValueError("each step has its own key and its own reply")
@@ -200,10 +205,12 @@ class Logs:
             return
         records = records if is_plain else [(_parse_offset(offset), freeze(value)) for offset, value in records]
         poll = Poll(op.index, op.call, op.end, op.status, records, None if start is None else _parse_offset(start))
-        name, last_polls = _name_log(key), self._last_polls.setdefault(op.process, {})
+        name = _name_log(key)
+        last_polls = self._last_polls.setdefault(op.process, {})
         # A rebalance can move a subscriber at any time.
         if start is None and op.process not in self._subscribers and (previous := last_polls.get(name)):
-            poll.start, poll.previous = previous.records[-1][0] + 1 if previous.records else previous.start, previous
+            poll.start = previous.records[-1][0] + 1 if previous.records else previous.start
+            poll.previous = previous
         last_polls[name] = poll
         if records:
             self._find_log(key).polls.append(poll)

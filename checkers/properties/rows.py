@@ -41,7 +41,10 @@ def list_rows(history: History) -> Iterator[Row]:
             )
             for i, op in enumerate(history)
         )
-    r, calls, ends, (examples, shape) = operations.recording, operations.calls, operations.ends, operations.shapes
+    r = operations.recording
+    calls = operations.calls
+    ends = operations.ends
+    (examples, shape) = operations.shapes
     table = r.table
     decode = table.parsed_values if type(table) is UnfrozenTable or type(table) is LazyJsonTable else table.values
     errors = [None, *list(r.errors)[1:]]

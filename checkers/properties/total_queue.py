@@ -24,12 +24,14 @@ def find_violations(history: History, model: Model) -> Iterator[Finding]:
 
 
 def _check_queue(history: History, whole: History) -> Finding | None:
-    key, operations = history.columns.keys[0], list(history)
+    key = history.columns.keys[0]
+    operations = list(history)
     enqueues = [op for op in operations if op.f == "enqueue"]
     removals = [op for op in operations if op.f != "enqueue"]
     if null := next((op for op in enqueues if op.value is None), None):
         raise ModelError(f"{history.where(null)}: enqueue of null, which stands for an empty queue; use another value")
-    attempted, deliveries = {op.value for op in enqueues}, Counter[object]()
+    attempted = {op.value for op in enqueues}
+    deliveries = Counter[object]()
     for op in interruptible(removals):
         for value in list_dequeued_values(op, history):
             if value not in attempted:

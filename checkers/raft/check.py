@@ -107,7 +107,8 @@ def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = Fa
         findings.setdefault(finding, (places, facts))
 
     problem = f"the trace of {' and of '.join(absent)} is missing" if absent else None
-    records, note = 0, ""
+    records = 0
+    note = ""
     try:
         clock, batches = traces.open(has_drift)
         note = "" if clock else NO_SHARED_CLOCK_NOTE

@@ -52,7 +52,8 @@ class Elections:
         """
         term = record.term
         if record.config is not None:
-            node.config, node.outgoing = record.config, record.outgoing
+            node.config = record.config
+            node.outgoing = record.outgoing
         leader = Leader(
             node, term, record.index, node.last_term, record.place, record.time_ns, node.config, node.outgoing
         )

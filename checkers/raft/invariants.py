@@ -52,7 +52,9 @@ class Rules:
 
     def observe(self, batch: Batch) -> None:
         """Check the next records, ignoring unknown kinds. Raises TraceError if the sequence numbers have a gap."""
-        nodes, handlers, count = self._cluster.nodes, self._handlers, len(self._cluster.nodes)
+        nodes = self._cluster.nodes
+        handlers = self._handlers
+        count = len(self._cluster.nodes)
         for record in batch:
             node = nodes[record.place % count]
             if record.seq not in (node.seq + 1, 0) or record.boot != node.boot or record.kind == "boot":
@@ -102,12 +104,19 @@ class Rules:
         if (
             node.is_config_lost or node.config_index > node.durable_index
         ):  # the restart may have brought back an older log
-            node.config_index, node.is_config_lost = 0, False
-        node.boot, node.place = record.boot, record.place
-        node.term, node.vote, node.commit = record.term, record.vote, record.commit
+            node.config_index = 0
+            node.is_config_lost = False
+        node.boot = record.boot
+        node.place = record.place
+        node.term = record.term
+        node.vote = record.vote
+        node.commit = record.commit
         node.applied = node.snapshot = record.first - 1
-        node.last, node.last_term, node.durable_index = record.index, record.entry_term, record.index
-        node.config, node.outgoing = record.config or node.config, record.outgoing
+        node.last = record.index
+        node.last_term = record.entry_term
+        node.durable_index = record.index
+        node.config = record.config or node.config
+        node.outgoing = record.outgoing
         node.reads = record.reads or "quorum"
         if record.vote is not None:
             self._elections.record_vote(node, record.term, record.vote, record)
@@ -137,7 +146,9 @@ class Rules:
 
         The commit index must lie within the log. One that the node has learned is also checked against later leaders.
         """
-        report, places, name = self._cluster.report, (node.place, record.place), node.name
+        report = self._cluster.report
+        places = (node.place, record.place)
+        name = node.name
         if record.term < node.term:
             report(Finding.TERM_WENT_BACK, places, node=name, before=node.term, term=record.term)
         elif record.term == node.term and record.vote != node.vote is not None:
@@ -148,4 +159,7 @@ class Rules:
             report(Finding.COMMITTED_BEYOND_LOG, places, node=name, committed=record.commit, last=record.last)
         if record.commit > node.commit and record.kind not in _KINDS_WITH_COMMITTED_ENTRY:
             self._on_commit_learned(node, record)
-        node.term, node.vote, node.commit, node.place = record.term, record.vote, record.commit, record.place
+        node.term = record.term
+        node.vote = record.vote
+        node.commit = record.commit
+        node.place = record.place

@@ -51,7 +51,8 @@ class Membership:
             self._cluster.report(
                 Finding.TWO_CHANGES, (self._elections.election_place(record.term), record.place), **facts
             )
-        before, after = (node.config, node.outgoing), (record.config, record.outgoing)
+        before = (node.config, node.outgoing)
+        after = (record.config, record.outgoing)
         if node.config and not _majorities_always_overlap(before, after):
             facts = {
                 "node": node.name,

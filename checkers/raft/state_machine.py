@@ -21,7 +21,8 @@ class StateMachines:
         self._replication = replication
         self._applied = FirstSeenTable()  # hash and state hash
         # for records that lack `state_hash`, or both hashes
-        self._hashes_only, self._terms_only = FirstSeenTable(), FirstSeenTable()
+        self._hashes_only = FirstSeenTable()
+        self._terms_only = FirstSeenTable()
         self._refused: dict[tuple[int, int], int] = {}
         self._sessions: dict[int, tuple[int, int, int]] = {}  # the latest sequence number, its outcome and place
         self._commit_times: list[int] = []
@@ -45,9 +46,11 @@ class StateMachines:
     def _compare_state(self, node: NodeState, record: Record) -> None:
         """Check that all nodes have applied the same entries up to this one, and are in the same state after it."""
         if record.hash is None:
-            table, entry = self._terms_only, record.entry_term or 0
+            table = self._terms_only
+            entry = record.entry_term or 0
         else:
-            table, entry = self._hashes_only if record.state_hash is None else self._applied, record.hash
+            table = self._hashes_only if record.state_hash is None else self._applied
+            entry = record.hash
         state = record.state_hash if table is self._applied else 0
         other = table.add_or_find_conflict(record.index, entry, state or 0, record.place)
         if other is None:
@@ -74,7 +77,8 @@ class StateMachines:
 
         Otherwise the log now ends at the snapshot. Either way, `node.applied` moves to its index.
         """
-        index, term = record.index, record.entry_term or 0
+        index = record.index
+        term = record.entry_term or 0
         if index < node.applied:
             facts = {"node": node.name, "applied": node.applied, "entry": index}
             self._cluster.report(Finding.WENT_BACK_TO_SNAPSHOT, (node.place, record.place), **facts)
@@ -93,7 +97,8 @@ class StateMachines:
 
         The entry must be the one that was applied at that index, and a retried command must keep its outcome.
         """
-        index, applied = record.index, self._applied.at(record.index)[0]
+        index = record.index
+        applied = self._applied.at(record.index)[0]
         if index > node.applied:
             places = (self._replication.place(index), record.place)
             self._cluster.report(Finding.REPLIED_BEFORE_APPLYING, places, node=node.name, entry=index)

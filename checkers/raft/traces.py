@@ -124,7 +124,10 @@ class Traces:
 
     def _read(self, number: int) -> Iterator[Batch]:
         """Yield node `number`'s records in batches, with places and non-decreasing times. Raises TraceError."""
-        node, step, place, time_ns = self.nodes[number], len(self.nodes), number, 0
+        node = self.nodes[number]
+        step = len(self.nodes)
+        place = number
+        time_ns = 0
         time_fields: tuple[str, ...] = ()
         try:
             for lines in _read_blocks(self._files[number]):

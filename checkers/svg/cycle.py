@@ -7,7 +7,12 @@ from splitbrain.checkers.isolation import Dependency, IsolationAnomaly
 from splitbrain.checkers.svg.timeline import STYLE, WIDTH, escape
 from splitbrain.checkers.violation import MAX_ROWS
 
-_LEFT, _ARROW_X, _BOX_HEIGHT, _GAP, _LINE_HEIGHT, _CHARACTERS_PER_LINE = 56, 96, 48, 48, 20, 115
+_LEFT = 56
+_ARROW_X = 96
+_BOX_HEIGHT = 48
+_GAP = 48
+_LINE_HEIGHT = 20
+_CHARACTERS_PER_LINE = 115
 _STYLE = """
 .violation .transaction { fill: none; stroke: var(--ok, #2f6db3); stroke-width: 1.5 }
 .violation .dependency { fill: none; stroke: var(--bad, #c22f2f); stroke-width: 2 }
@@ -60,12 +65,11 @@ def _draw_dependencies(cycle: Sequence[Dependency], top: int, is_complete: bool)
     for index, edge in enumerate(cycle):
         start = top + index * (_BOX_HEIGHT + _GAP) + _BOX_HEIGHT
         if index + 1 < len(cycle) or not is_complete:
-            line, tip = f"v{_GAP - 8}", f"M{_ARROW_X},{start + _GAP}l-5,-10h10z"
+            line = f"v{_GAP - 8}"
+            tip = f"M{_ARROW_X},{start + _GAP}l-5,-10h10z"
         else:
-            line, tip = (
-                f"v{_GAP - 12}H20V{top + _BOX_HEIGHT // 2}H{_LEFT - 8}",
-                f"M{_LEFT},{top + _BOX_HEIGHT // 2}l-10,-5v10z",
-            )
+            line = f"v{_GAP - 12}H20V{top + _BOX_HEIGHT // 2}H{_LEFT - 8}"
+            tip = f"M{_LEFT},{top + _BOX_HEIGHT // 2}l-10,-5v10z"
         yield f'<path class="dependency" d="M{_ARROW_X},{start}{line}"/><path class="blocked" d="{tip}"/>'
         yield _draw_text(_ARROW_X + 12, start + 28, edge.kind, "verdict")
         yield _draw_text(_ARROW_X + 88, start + 28, edge.why)

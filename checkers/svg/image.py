@@ -20,8 +20,11 @@ from splitbrain.checkers.violation import Violation
 if TYPE_CHECKING:
     import networkx as nx
 
-MARGIN, LINE_HEIGHT, CHARACTERS_PER_LINE = 20, 20, 130
-RADIUS, NODE_RADIUS = 110, 28
+MARGIN = 20
+LINE_HEIGHT = 20
+CHARACTERS_PER_LINE = 130
+RADIUS = 110
+NODE_RADIUS = 28
 CYCLE_STYLE = """
 .node { fill: var(--paper, #fff); stroke: var(--ink, #1c2733); stroke-width: 1.5 }
 .unwritten { stroke-dasharray: 4 3; stroke: var(--bad, #c22f2f) }
@@ -46,7 +49,8 @@ def render_svg(violation: Violation | IsolationAnomaly) -> str:
         draw_counterexample(serialize_violation(violation)),
         _draw_value_cycle(violation),
     ]
-    parts, height = [], 0
+    parts = []
+    height = 0
     for drawing in drawings:
         parts.append(f'<g transform="translate(0 {height})">\n{drawing.svg}\n</g>')
         height += drawing.height
@@ -99,8 +103,10 @@ def _draw_arrow(start: tuple[float, float], end: tuple[float, float], number: in
     """Return a curved arrow between two nodes. `number` is its position in the cycle, or None if it is not in it."""
     (x1, y1), (x2, y2) = start, end
     length = max(1.0, ((x2 - x1) ** 2 + (y2 - y1) ** 2) ** 0.5)
-    dx, dy = (x2 - x1) / length, (y2 - y1) / length
-    bend_x, bend_y = (x1 + x2) / 2 - dy * 30, (y1 + y2) / 2 + dx * 30
+    dx = (x2 - x1) / length
+    dy = (y2 - y1) / length
+    bend_x = (x1 + x2) / 2 - dy * 30
+    bend_y = (y1 + y2) / 2 + dx * 30
     css_class = "edge" if number is None else "cycle"
     line = (
         f'<path class="{css_class}" d="M{x1 + dx * NODE_RADIUS:.0f} {y1 + dy * NODE_RADIUS:.0f}'

@@ -15,10 +15,16 @@ from splitbrain.checkers.history.display import one_line
 from splitbrain.checkers.history.operation import NEVER, Process
 from splitbrain.checkers.violation import Counterexample, WindowOperation
 
-WIDTH, LEFT, RIGHT = 1060, 96, 24
-ROW_HEIGHT, BAR_HEIGHT, CHARACTER_WIDTH = 62, 24, 7.6
+WIDTH = 1060
+LEFT = 96
+RIGHT = 24
+ROW_HEIGHT = 62
+BAR_HEIGHT = 24
+CHARACTER_WIDTH = 7.6
 MAX_LABEL_LENGTH = int((WIDTH - RIGHT) / CHARACTER_WIDTH)
-FAULT_ROW_HEIGHT, FAULT_HEIGHT, MAX_FAULTS = 32, 8, 20
+FAULT_ROW_HEIGHT = 32
+FAULT_HEIGHT = 8
+MAX_FAULTS = 20
 STYLE = """
 .violation text { font: 14px system-ui, sans-serif; fill: var(--ink, #1c2733);
   paint-order: stroke; stroke: var(--paper, #fff); stroke-width: 4px }
@@ -94,11 +100,13 @@ def _lay_out_bars(window: Sequence[WindowOperation]) -> tuple[list[_Bar], dict[i
     x_by_rank = {rank: LEFT + step * (number + 0.5) for number, rank in enumerate(ranks)} | {NEVER: WIDTH - RIGHT / 2}
     bars: list[_Bar] = []
     processes: dict[int, str] = {}
-    line, busy_until = -1, 0.0
+    line = -1
+    busy_until = 0.0
     for op in window:
         text = op.text.removeprefix(one_line(f"{op.process}: "))  # the row already names the process
         text = text if len(text) <= MAX_LABEL_LENGTH else f"{text[: MAX_LABEL_LENGTH - 3]}..."
-        left, right = x_by_rank[op.call_rank], x_by_rank[NEVER if op.return_rank is None else op.return_rank]
+        left = x_by_rank[op.call_rank]
+        right = x_by_rank[NEVER if op.return_rank is None else op.return_rank]
         is_new_process = not bars or bars[-1].operation.process != op.process
         if is_new_process or _place_label(left, text) < busy_until:
             line += 1
@@ -138,12 +146,14 @@ def _draw_faults(faults: Sequence[FaultSpan], bars: Sequence[_Bar], top: int) ->
     parts = [f'<text x="8" y="{top + 28}">faults</text>']
     rows: dict[str, int] = {}
     for fault in active[:MAX_FAULTS]:
-        left, right = _locate_time(fault.begin, events), _locate_time(fault.end, events)
+        left = _locate_time(fault.begin, events)
+        right = _locate_time(fault.end, events)
         if fault.text not in rows:
             rows[fault.text] = top + FAULT_ROW_HEIGHT * len(rows) + 20
             start = _place_label(left, fault.text)
             parts.append(f'<text class="minor" x="{start:.0f}" y="{rows[fault.text] - 5}">{escape(fault.text)}</text>')
-        y, width = rows[fault.text], max(right - left, 2)
+        y = rows[fault.text]
+        width = max(right - left, 2)
         parts.append(f'<rect class="fault" x="{left:.0f}" y="{y}" width="{width:.0f}" height="{FAULT_HEIGHT}"/>')
     height = FAULT_ROW_HEIGHT * len(rows) + 8
     if len(active) > MAX_FAULTS:
@@ -168,7 +178,8 @@ def _draw_precedence(first: _Bar, second: _Bar) -> Iterator[str]:
     if first.right >= second.left or first.line == second.line:
         return
     start, end = (ROW_HEIGHT * bar.line + 26 + BAR_HEIGHT / 2 for bar in (first, second))
-    middle, tip = (first.right + second.left) / 2, second.left - 2
+    middle = (first.right + second.left) / 2
+    tip = second.left - 2
     yield f'<path class="before" d="M{first.right:.0f},{start:.0f}H{middle:.0f}V{end:.0f}H{tip - 6:.0f}"/>'
     yield f'<path class="tip" d="M{tip:.0f},{end:.0f}l-9,-5v10z"/>'
     yield f'<text class="minor" x="{middle + 8:.0f}" y="{start + 5:.0f}">returned before the other was called</text>'

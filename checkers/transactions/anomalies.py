@@ -44,7 +44,10 @@ _FLAWS = {  # name, common name, and the weakest level that forbids it
     dependencies.TORN: ("torn", "", levels.READ_COMMITTED),
     dependencies.INTERNAL: ("internal", "own write not read", levels.REPEATABLE_READ),
 }
-_MAX_CASES, _MAX_STEPS, _MAX_EDGES_PER_SENTENCE, _MAX_LIST_LENGTH = 20, 12, 4, 6
+_MAX_CASES = 20
+_MAX_STEPS = 12
+_MAX_EDGES_PER_SENTENCE = 4
+_MAX_LIST_LENGTH = 6
 
 
 class ProofBuilder:
@@ -53,8 +56,10 @@ class ProofBuilder:
     append_verb = "appended"
 
     def __init__(self, transactions: Transactions, requested: RequestedLevel) -> None:
-        self._requested, self._initial = requested, dict(transactions.initial)
-        self._transactions, self._are_lists = transactions, transactions.table.are_lists
+        self._requested = requested
+        self._initial = dict(transactions.initial)
+        self._transactions = transactions
+        self._are_lists = transactions.table.are_lists
         self._write_verb = self.append_verb if self._are_lists else "wrote"
         self._position_cache: dict[int, dict[object, int]] = {}
 
@@ -63,15 +68,18 @@ class ProofBuilder:
 
         Only kinds that `checked_level` forbids are included.
         """
-        reads, others = self._transactions.versions.flaw_read, self._transactions.versions.flaw_other
+        reads = self._transactions.versions.flaw_read
+        others = self._transactions.versions.flaw_other
         for flaw, (name, common_name, weakest) in _FLAWS.items():
-            read, other = int(reads[flaw]), int(others[flaw])
+            read = int(reads[flaw])
+            other = int(others[flaw])
             if read == NONE or (flaw == dependencies.TORN and read == reads[dependencies.REORDERED]):
                 continue
             if not checked_level.implies(weakest):
                 continue
             if flaw == dependencies.GARBAGE:
-                sentence, other = self._explain_garbage(read, other), read
+                sentence = self._explain_garbage(read, other)
+                other = read
             elif flaw in (dependencies.INCOMPATIBLE, dependencies.ROLLED_BACK):
                 sentence = self._explain_incompatible(read, other)
             else:
@@ -105,7 +113,8 @@ class ProofBuilder:
         ]
         name, common_name = self._name_cycle(cycles[0])
         if self._are_lists:
-            name, common_name = "overlapping-writers", ""
+            name = "overlapping-writers"
+            common_name = ""
         anomaly = self._build_anomaly(
             name + _time_suffix([link for cycle in cycles for link in cycle]),
             common_name,
@@ -157,7 +166,8 @@ class ProofBuilder:
 
         Raises ModelError if the value differs from a written one only in its type, which is a mistake of the client.
         """
-        table, value = self._transactions.table, self._get_read_values(read)[position]
+        table = self._transactions.table
+        value = self._get_read_values(read)[position]
         key = int(table.key[read])
         for step, other in enumerate(memoryview(table.key)):
             if other == key and table.action[step] == dependencies.WRITE:
@@ -187,11 +197,10 @@ class ProofBuilder:
             self._transactions.owner(write),
         )
         own_writes = [step.value for step in self._transactions.steps(writer) if step.action != "r" and step.key == key]
-        earlier, later = own_writes[: own_writes.index(value)], own_writes[own_writes.index(value) + 1 :]
-        value_text, write_text = (
-            format_value(value),
-            f"{transaction_name(writer)} {self._write_verb} {format_value(value)}",
-        )
+        earlier = own_writes[: own_writes.index(value)]
+        later = own_writes[own_writes.index(value) + 1 :]
+        value_text = format_value(value)
+        write_text = f"{transaction_name(writer)} {self._write_verb} {format_value(value)}"
         if flaw == dependencies.INTERNAL:
             before = own_writes[
                 : own_writes.index(self._transactions.step(self._transactions.versions.previous[read]).value) + 1
@@ -233,16 +242,17 @@ class ProofBuilder:
 
     def _explain_edge(self, link: Link) -> Dependency:
         """Return the edge with a sentence that justifies it. Raises AssertionError if the history disagrees."""
-        before, after = transaction_name(link.before), transaction_name(link.after)
-        first, second = self._transactions.operation(link.before), self._transactions.operation(link.after)
-        key, holds = None, first.return_rank < second.call_rank
+        before = transaction_name(link.before)
+        after = transaction_name(link.after)
+        first = self._transactions.operation(link.before)
+        second = self._transactions.operation(link.after)
+        key = None
+        holds = first.return_rank < second.call_rank
         if link.kind == REALTIME:
             why = f"{before} returned before {after} was called"
         elif link.kind == PROCESS:
-            holds, why = (
-                holds and first.process == second.process,
-                f"process {first.process} ran {before} before {after}",
-            )
+            holds = holds and first.process == second.process
+            why = f"process {first.process} ran {before} before {after}"
         else:
             key = self._transactions.step(link.before_step).key
             holds, why = {WW: self._explain_ww, WR: self._explain_wr, RW: self._explain_rw}[link.kind](link)
@@ -255,8 +265,10 @@ class ProofBuilder:
 
     def _explain_ww(self, link: Link) -> tuple[bool, str]:
         """Return whether the recorded steps confirm a write-write edge, and its explanation."""
-        earlier, later = self._transactions.step(link.before_step), self._transactions.step(link.after_step)
-        first, second = self._describe_write(link.before_step), self._describe_write(link.after_step)
+        earlier = self._transactions.step(link.before_step)
+        later = self._transactions.step(link.after_step)
+        first = self._describe_write(link.before_step)
+        second = self._describe_write(link.after_step)
         why = f"{first} to {_format_step_key(earlier)}, before {second}"
         if link.assumed_order:
             return link.assumed_order == (link.before_step, link.after_step), why
@@ -272,7 +284,8 @@ class ProofBuilder:
 
     def _explain_rw(self, link: Link) -> tuple[bool, str]:
         """Return whether the recorded steps confirm a read-write edge (anti-dependency), and its explanation."""
-        read, write = self._transactions.step(link.before_step), self._transactions.step(link.after_step)
+        read = self._transactions.step(link.before_step)
+        write = self._transactions.step(link.after_step)
         why = f"{self._describe_read(link.before_step)}, before {self._describe_write(link.after_step)}"
         if self._are_lists or read.value == get_register(self._initial, read.key):
             return write.value not in self._index_read_values(link.before_step), why
@@ -325,7 +338,8 @@ def explain_corrupt_read(
     history: History, are_lists: bool, reply: MistypedReply, requested: RequestedLevel
 ) -> IsolationAnomaly:
     """Return the anomaly of a read whose value has a type that no transaction wrote."""
-    index, steps = history.place_of(reply.operation), parse_steps(recorded_steps(reply.operation), are_lists)
+    index = history.place_of(reply.operation)
+    steps = parse_steps(recorded_steps(reply.operation), are_lists)
     name = _FLAWS[dependencies.GARBAGE][0]
     for step in steps:
         values = step.value if are_lists and isinstance(step.value, tuple) else (step.value,)

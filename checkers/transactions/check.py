@@ -91,7 +91,8 @@ def with_corrupt_read(
     result: Result, history: History, model: Model, isolation: str | None, reply: MistypedReply
 ) -> Result:
     """Return the result of a history with a corrupt read, given its result without that read."""
-    name, requested = hooks_of(model).transaction_model, parse_level(isolation)
+    name = hooks_of(model).transaction_model
+    requested = parse_level(isolation)
     garbage = explain_corrupt_read(history, name == LIST_APPEND, reply, requested)
     anomalies = _deduplicate_anomalies([garbage, *(result.isolation.anomalies if result.isolation else ())])
     undecided = [] if requested.necessary else [requested.name]
@@ -104,9 +105,11 @@ def _build_result_without_witness(
 ) -> Result:
     """Return the invalid result if an anomaly rules out the requested level, and otherwise the unknown one."""
     if (anomaly := isolation.violation) is None:
-        verdict, reason = Verdict.UNKNOWN, f"{requested.title} is undecided: {why_undecided}"
+        verdict = Verdict.UNKNOWN
+        reason = f"{requested.title} is undecided: {why_undecided}"
     else:
-        verdict, reason = Verdict.INVALID, f"not {requested.title}. {anomaly.title}: {anomaly.sentence}"
+        verdict = Verdict.INVALID
+        reason = f"not {requested.title}. {anomaly.title}: {anomaly.sentence}"
     reason = f"{reason}. {isolation.summary}."
     return Result(verdict=verdict, reason=reason, engine=ENGINE, operations=len(history), isolation=isolation)
 
@@ -136,8 +139,11 @@ class _LevelChecker:
     """Decides every level on construction, collecting a witness or an anomaly for each."""
 
     def __init__(self, model: str, transactions: Transactions, requested: RequestedLevel, meter: Meter) -> None:
-        self._model, self._encoding = model, _ENCODINGS[model]
-        self._transactions, self._requested, self._meter = transactions, requested, meter
+        self._model = model
+        self._encoding = _ENCODINGS[model]
+        self._transactions = transactions
+        self._requested = requested
+        self._meter = meter
         self._search_steps = SEARCH_STEPS + SEARCH_STEPS_PER_TRANSACTION * len(transactions.history)
         self._proofs = self._encoding.proofs(transactions, requested)
         self._anomalies = list(self._proofs.explain_flawed_reads())
@@ -165,7 +171,8 @@ class _LevelChecker:
 
         Earlier anomalies no longer rule out that level, and `_transactions` is replaced by its dirty variant.
         """
-        level, clean = READ_UNCOMMITTED, self._transactions
+        level = READ_UNCOMMITTED
+        clean = self._transactions
         reopened = self._requested.list_ruled_out(lambda other: other is level)
         self._anomalies = [
             msgspec.structs.replace(anomaly, rules_out=[name for name in anomaly.rules_out if name not in reopened])
@@ -212,7 +219,8 @@ class _LevelChecker:
         """
         from splitbrain.checkers.transactions.search import VersionOrderSearch
 
-        level, meter = graph.level, self._create_search_meter(graph.level)
+        level = graph.level
+        meter = self._create_search_meter(graph.level)
         if level.time != REALTIME and not self._transactions.table.are_lists:
             stricter = LevelGraph(self._transactions, level, commits_in_real_time_order=True)
             trial_meter = meter.part(steps=meter.at_most(self._search_steps), share=_TRIAL_TIME_SHARE)
@@ -247,7 +255,8 @@ class _LevelChecker:
 
     def build_result(self) -> Result:
         """Return the result for the requested level."""
-        requested, history = self._requested, self._transactions.history
+        requested = self._requested
+        history = self._transactions.history
         level = next((level for level in self._witnesses if level.implies(requested.sufficient)), None)
         undecided = [level.name for level in requested.levels if self._is_undecided(level)]
         if level is None and not any(requested.name in anomaly.rules_out for anomaly in self._anomalies):

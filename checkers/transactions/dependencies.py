@@ -46,7 +46,9 @@ class Transactions:
     def __init__(
         self, history: History, are_lists: bool, meter: Meter, initial: Store = frozenset(), dirty: bool = False
     ) -> None:
-        self.history, self.initial, self.is_dirty = history, initial, dirty
+        self.history = history
+        self.initial = initial
+        self.is_dirty = dirty
         self._are_lists = are_lists
         self._steps: dict[int, list[TransactionStep]] = {}
         scanned = scan_table(history) if are_lists and self.can_be_scanned else None
@@ -67,7 +69,8 @@ class Transactions:
 
     def _infer_dependencies(self) -> Dependencies:
         """Run the inference kernels, and return the ww, wr and rw dependencies that they find."""
-        table, versions = self.table, self.versions
+        table = self.table
+        versions = self.versions
         columns = [make_array(_EDGES_PER_STEP * len(table.key)) for _ in range(3)]
         edges = Dependencies(*columns)
         first_reader = make_array(table.keys, NONE)
@@ -96,14 +99,16 @@ class Transactions:
 
     def mark_register_writers(self) -> Words:
         """Return 1 for each committed transaction that writes a register, and 0 for all others."""
-        is_writer, owner = make_array(len(self.history)), memoryview(self.table.transaction)
+        is_writer = make_array(len(self.history))
+        owner = memoryview(self.table.transaction)
         for step, is_unordered in enumerate(interruptible(memoryview(self.versions.unordered))):
             is_writer[owner[step]] |= is_unordered == 1
         return is_writer
 
     def widen_events(self) -> Words:
         """Return the calls and returns, with each inferred call moved back to the previous return of its process."""
-        events, process = self.table.events, memoryview(self.table.process)
+        events = self.table.events
+        process = memoryview(self.table.process)
         if self.history.has_real_time:
             return events
         latest_return: dict[int, int] = {}
@@ -153,7 +158,8 @@ def scan_table(history: History) -> Table | None:
     operations = history.operations
     if not (is_compiled("transactions") and isinstance(operations, RecordedOperations)):
         return None
-    recording, texts = operations.recording, operations.recording.table
+    recording = operations.recording
+    texts = operations.recording.table
     if not isinstance(texts, LazyJsonTable) or recording.key is not None:
         return None
     recorded = json_scan.RecordedColumns(
@@ -185,8 +191,11 @@ def _build_table(
     A read of a register's `initial` value has no values, like a read of an empty list.
     """
     status, process, transaction, action, key, values = (array("q") for _ in range(6))
-    first_step, first_value = array("q", [0]), array("q", [0])
-    processes, keys, numbers = Interner(), Interner(), Interner()
+    first_step = array("q", [0])
+    first_value = array("q", [0])
+    processes = Interner()
+    keys = Interner()
+    numbers = Interner()
     for index, operation in enumerate(history):
         require_budget(meter)
         try:

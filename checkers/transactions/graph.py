@@ -32,14 +32,19 @@ class LevelGraph:
         write_orders: Sequence[WriteOrder] = (),
         commits_in_real_time_order: bool = False,
     ) -> None:
-        self.transactions, self.level = transactions, level
-        table, dependencies = transactions.table, _add_write_orders(transactions.dependencies, write_orders)
+        self.transactions = transactions
+        self.level = level
+        table = transactions.table
+        dependencies = _add_write_orders(transactions.dependencies, write_orders)
         self._dependencies = dependencies
-        width, count = 3 if level.snapshots else 2, len(table.status)
-        nodes, edges = width * count + table.keys, len(dependencies.kind) + _EDGES_PER_TRANSACTION * count
+        width = 3 if level.snapshots else 2
+        count = len(table.status)
+        nodes = width * count + table.keys
+        edges = len(dependencies.kind) + _EDGES_PER_TRANSACTION * count
         spare_barriers = nodes
         if commits_in_real_time_order:
-            nodes, edges = nodes + width * count, edges + _EDGES_PER_TRANSACTION * count
+            nodes = nodes + width * count
+            edges = edges + _EDGES_PER_TRANSACTION * count
         self.edges = graph.Graph(width, make_array(nodes, NONE), *(make_array(edges) for _ in range(3)))
         edge = graph.add_dependencies(self.edges, table, dependencies, level.last_kind)
         if level.time != NONE:
@@ -48,7 +53,8 @@ class LevelGraph:
         if commits_in_real_time_order:
             commits = graph.TimeNodes(transactions.mark_register_writers(), spare_barriers, width - 1)
             graph.add_time_edges(self.edges, table, transactions.widen_events(), REALTIME, commits, edge)
-        self.position, self.order = make_array(nodes, NONE), make_array(nodes)
+        self.position = make_array(nodes, NONE)
+        self.order = make_array(nodes)
         self._node_on_cycle = graph.find_components(self.edges, table.events, self.position, self.order)
         self._edge_budget = _BASE_BUDGET + _BUDGET_PER_EDGE * edges
         self.has_cycle = self._node_on_cycle != NONE
@@ -60,7 +66,8 @@ class LevelGraph:
 
     def find_two_cycles(self) -> list[Cycle]:
         """Return an example of each kind of cycle between two transactions."""
-        key, before = self.transactions.table.key, self._dependencies.before
+        key = self.transactions.table.key
+        before = self._dependencies.before
         edges = graph.find_two_cycles(self.edges, self.position, key, before, self._edge_budget)
         return [self.path_to_cycle(pair) for pair in zip(edges[::2], edges[1::2], strict=True) if NONE not in pair]
 
@@ -73,26 +80,32 @@ class LevelGraph:
 
     def _path_to_links(self, path: Path) -> Iterator[Link]:
         """Yield a `Link` for each dependency or time edge of the path. A graph edge's target is left as NONE."""
-        dependencies, key = self._dependencies, self.transactions.table.key
+        dependencies = self._dependencies
+        key = self.transactions.table.key
         for index, edge in enumerate(path):
             if isinstance(edge, Link):
                 yield edge
                 continue
-            kind, transaction = int(self.edges.kind[edge]), int(self.edges.source[edge]) // self.edges.width
+            kind = int(self.edges.kind[edge])
+            transaction = int(self.edges.source[edge]) // self.edges.width
             if kind <= RW:
                 last = edge if dependencies.after[edge] >= 0 else path[(index + 1) % len(path)]
                 assert not isinstance(last, Link), "only an edge of the graph leaves a barrier"
-                before, after = int(dependencies.before[edge]), int(dependencies.after[last])
+                before = int(dependencies.before[edge])
+                after = int(dependencies.after[last])
                 yield Link(transaction, NONE, kind, int(key[before]), before, after)
             elif kind != FREE:
                 yield Link(transaction, NONE, kind)
 
     def replay_order(self) -> tuple[Words, Words]:
         """Replay `order`, and return its schedule and its commits. Raises AssertionError if it contradicts a reply."""
-        table, versions = self.transactions.table, self.transactions.versions
-        events, commits = make_array(2 * len(table.status)), make_array(len(table.status))
+        table = self.transactions.table
+        versions = self.transactions.versions
+        events = make_array(2 * len(table.status))
+        commits = make_array(len(table.status))
         count = schedule.fill_schedule(self.order, self.edges.width, versions.committed, events, commits)
-        events, commits = events[: 2 * count], commits[:count]
+        events = events[: 2 * count]
+        commits = commits[:count]
         if self.level.last_kind == RW:
             explains = schedule.verify_snapshot_reads(table, events)
         elif self.level.last_kind == WR:

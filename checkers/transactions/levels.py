@@ -102,7 +102,8 @@ def classify_cycle(cycle: Cycle) -> str:
 
 def common_name(cycle: Cycle) -> str:
     """Return the informal name of a cycle, such as "write skew", or "" if it has none."""
-    kinds, name = sorted(link.kind for link in cycle), classify_cycle(cycle)
+    kinds = sorted(link.kind for link in cycle)
+    name = classify_cycle(cycle)
     if kinds == [WR, RW]:
         return "non-repeatable read" if is_changed_read(cycle) else "read skew"
     if kinds == [WR, WR, RW, RW] and name == "G-nonadjacent":

@@ -75,7 +75,8 @@ class PredicateProofs(ProofBuilder):
 
     def _find_vanished_row(self) -> Cycle:
         """Return the cycle of a transaction that selects another's row and later misses it, or [] if there is none."""
-        table, versions = self._transactions.table, self._transactions.versions
+        table = self._transactions.table
+        versions = self._transactions.versions
         steps = zip(memoryview(table.transaction), memoryview(table.key), memoryview(versions.seen), strict=True)
         latest: dict[int, int] = {}  # for each row: the last read that found it
         for read, (reader, key, seen) in enumerate(interruptible(steps)):

@@ -39,18 +39,25 @@ class VersionOrderSearch:
     """Reorders the nodes of an acyclic `LevelGraph` in place until the writes of every key are ordered."""
 
     def __init__(self, graph: LevelGraph, meter: Meter) -> None:
-        self._graph, self._meter, self._width = graph, meter, graph.edges.width
-        table, versions = graph.transactions.table, graph.transactions.versions
-        self._order, self._position = graph.order, graph.position
+        self._graph = graph
+        self._meter = meter
+        self._width = graph.edges.width
+        table = graph.transactions.table
+        versions = graph.transactions.versions
+        self._order = graph.order
+        self._position = graph.position
         edges = graph.edges
         self._edge_columns = [
             memoryview(column) for column in (edges.first_edge, edges.next_edge, edges.source, edges.kind)
         ]
-        self._transaction, self._key = memoryview(table.transaction), memoryview(table.key)
+        self._transaction = memoryview(table.transaction)
+        self._key = memoryview(table.key)
         self._first_step = memoryview(table.first_step)
         self._writes: dict[int, list[int]] = defaultdict(list)
         self._readers: dict[int, list[int]] = defaultdict(list)
-        seen, values, first_value = memoryview(versions.seen), memoryview(table.values), memoryview(table.first_value)
+        seen = memoryview(versions.seen)
+        values = memoryview(table.values)
+        first_value = memoryview(table.first_value)
         for step, is_unordered in enumerate(interruptible(memoryview(versions.unordered))):
             if is_unordered == 1:
                 self._writes[self._key[step]].append(step)
@@ -100,7 +107,9 @@ class VersionOrderSearch:
         reason = self._find_conflict(pair[::-1])
         conflict = self._find_conflict(pair)
         if reason is None and conflict is not None:
-            pair, reason, conflict = pair[::-1], conflict, None
+            pair = pair[::-1]
+            reason = conflict
+            conflict = None
         if reason is None:
             if not may_guess:
                 return None
@@ -127,7 +136,8 @@ class VersionOrderSearch:
 
     def _is_in_order(self, pair: WriteOrder) -> bool:
         """Return whether the current order of the nodes satisfies all edges that this order of two writes implies."""
-        position, (earlier, later) = self._position, pair
+        position = self._position
+        (earlier, later) = pair
         if position[self._commit_node(earlier)] > position[self._snapshot_node(later)]:
             return False
         return all(
@@ -169,10 +179,13 @@ class VersionOrderSearch:
 
         Edges that depend on guesses are followed last, so that a cycle blames few guesses.
         """
-        kind, position, min_position = self._edge_columns[-1], self._position, self._position[goal]
+        kind = self._edge_columns[-1]
+        position = self._position
+        min_position = self._position[goal]
         trail: _Trail = {}
         edges = 0
-        certain, guessed = deque[tuple[int, int | Link, int]]([(start, NONE, NONE)]), deque[tuple[int, Link, int]]()
+        certain = deque[tuple[int, int | Link, int]]([(start, NONE, NONE)])
+        guessed = deque[tuple[int, Link, int]]()
         while (certain or guessed) and goal not in trail:
             node, via, target = certain.popleft() if certain else guessed.popleft()
             if node in trail or position[node] < min_position:
@@ -215,7 +228,8 @@ class VersionOrderSearch:
 
     def _retract(self, guess: int) -> WriteOrder:
         """Remove a guess and all that depends on it, and return the guessed pair. The node order stays topological."""
-        pairs, self._guesses[guess] = self._guesses[guess], []
+        pairs = self._guesses[guess]
+        self._guesses[guess] = []
         for pair in pairs:
             if pair in self._reasons and guess in self._reasons[pair].guesses:
                 del self._reasons[pair]
@@ -227,11 +241,13 @@ class VersionOrderSearch:
 
     def _move_ahead(self, source: int, target: int) -> None:
         """Move `source` and its ancestors to just before `target`."""
-        moved, first = self._find_ancestors(source, target), self._position[target]
+        moved = self._find_ancestors(source, target)
+        first = self._position[target]
         between = sorted(self._order[first : self._position[source] + 1], key=moved.__contains__, reverse=True)
         self._spend(len(between) // 8)  # shifting a node is that much cheaper than visiting it
         for position, node in enumerate(between, first):
-            self._order[position], self._position[node] = node, position
+            self._order[position] = node
+            self._position[node] = position
         transactions = (node // self._width for node in moved if node % self._width)
         self._moved.update(transaction for transaction in transactions if transaction + 1 < len(self._first_step))
 
@@ -243,7 +259,8 @@ class VersionOrderSearch:
 
 def _collect_paths(conflict: _Reason) -> list[Path]:
     """Return the cycles of a conflict and of all its premises, transitively."""
-    reasons, visited = [conflict], {conflict}
+    reasons = [conflict]
+    visited = {conflict}
     for reason in reasons:
         reasons += [premise for premise in dict.fromkeys(reason.premises) if premise not in visited]
         visited.update(reason.premises)

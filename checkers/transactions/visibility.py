@@ -36,11 +36,15 @@ class AtomicVisibility:
 
     def __init__(self, graph: LevelGraph) -> None:
         self.graph = graph
-        table, versions = graph.transactions.table, graph.transactions.versions
-        self._are_lists, self._binds_earlier_reads = table.are_lists, graph.level.atomic_for == ALL_READS
-        self._owner, self._key = memoryview(table.transaction), memoryview(table.key)
+        table = graph.transactions.table
+        versions = graph.transactions.versions
+        self._are_lists = table.are_lists
+        self._binds_earlier_reads = graph.level.atomic_for == ALL_READS
+        self._owner = memoryview(table.transaction)
+        self._key = memoryview(table.key)
         self._seen = memoryview(versions.seen)
-        self._values, self._first_value = memoryview(table.values), memoryview(table.first_value)
+        self._values = memoryview(table.values)
+        self._first_value = memoryview(table.first_value)
         self._reads: dict[int, list[int]] = defaultdict(list)
         self._writes: dict[int, dict[int, int]] = defaultdict(dict)  # the final write of each transaction to each key
         steps = zip(memoryview(table.action), memoryview(versions.final), strict=True)
@@ -81,7 +85,8 @@ class AtomicVisibility:
             for read in reads if self._binds_earlier_reads else ():
                 self._observe(read, writers, pending)
             for read in reads:
-                key, versions = self._key[read], self._get_versions(read)
+                key = self._key[read]
+                versions = self._get_versions(read)
                 shown = set(versions)
                 yield from (_Obligation(read, *rest) for rest in pending[key] if rest[0] not in shown)
                 self._observe(read, writers, pending)
@@ -98,7 +103,8 @@ class AtomicVisibility:
     def _build_fractured_read(self, obligation: _Obligation, assumed_order: WriteOrder | None) -> Cycle:
         """Return the cycle of a read that misses a write of a transaction that it observed."""
         read, write, observer, observed = obligation
-        reader, writer = self._owner[read], self._owner[write]
+        reader = self._owner[read]
+        writer = self._owner[write]
         return [
             Link(writer, reader, WR, self._key[observer], observed, observer),
             Link(reader, writer, RW, self._key[read], read, write, assumed_order),

@@ -23,8 +23,10 @@ from .disk_layer.backing_store import find_extents
 DIRECTORY = ".crashes"
 
 MAX_BYTES = 256 << 20
-_MAX_COPY_S, _MAX_COMPRESSION_S = 2.0, 10.0
-_MAX_TOTAL_BYTES, _MIN_FREE_BYTES = 512 << 20, 1 << 30
+_MAX_COPY_S = 2.0
+_MAX_COMPRESSION_S = 10.0
+_MAX_TOTAL_BYTES = 512 << 20
+_MIN_FREE_BYTES = 1 << 30
 _CHUNK_BYTES = 1 << 20
 
 
@@ -41,7 +43,8 @@ class CrashData:
     """The copies in a node's directory, by the number of their crash. Methods raise OSError, also at a limit."""
 
     def __init__(self, directory: Path) -> None:
-        self._data, self._copies = directory / "data", directory / DIRECTORY
+        self._data = directory / "data"
+        self._copies = directory / DIRECTORY
 
     def save(self, number: int, write: Callable[[Path], object] | None = None) -> None:
         """Copy the data, or have `write` do that. Deletes the oldest copies if all together are too large."""
@@ -111,7 +114,8 @@ def _encode_header(
     path: bytes, mode: int, modified_ns: int, target: bytes, size: int, extents: tuple[tuple[int, int], ...]
 ) -> bytes:
     """`tarfile` reads GNU tar's sparse format 1.0, but does not write it."""
-    member, sparse_map = tarfile.TarInfo(os.fsdecode(b"data/" + path)), b""
+    member = tarfile.TarInfo(os.fsdecode(b"data/" + path))
+    sparse_map = b""
     member.type = {stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFLNK: tarfile.SYMTYPE}.get(stat.S_IFMT(mode), tarfile.REGTYPE)
     member.mode, member.mtime, member.linkname = stat.S_IMODE(mode), modified_ns // 10**9, os.fsdecode(target)
     member.size = sum(end - start for start, end in extents)

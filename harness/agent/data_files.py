@@ -103,7 +103,8 @@ class DataFiles:
         return sorted(name for path in paths if (name := str(path.relative_to(self._data))).isprintable())
 
     def _can_change(self, kind: str, name: str) -> bool:
-        path, copy = self._data / name, self._copies / name
+        path = self._data / name
+        copy = self._copies / name
         try:
             if path.stat().st_nlink > 1:  # its other name may be anywhere
                 return False

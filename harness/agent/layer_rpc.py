@@ -31,7 +31,8 @@ def _shorten(path: Path) -> Iterator[str]:
 
 def listen(path: Path, mode: int = 0o600) -> socket.socket:
     """Return a listening socket. The path appears only once it accepts connections, so others can wait for that."""
-    server, temporary = socket.socket(socket.AF_UNIX), path.with_suffix(".new")
+    server = socket.socket(socket.AF_UNIX)
+    temporary = path.with_suffix(".new")
     temporary.unlink(missing_ok=True)
     with _shorten(temporary) as address:
         server.bind(address)

@@ -44,7 +44,8 @@ class _Daemon:
     def __init__(self, directory: Path, package: str) -> None:
         self.process = Process(directory / f"{package}.pid")
         self.socket = directory / f"{package}.sock"
-        self._package, self._name = package, package.replace("_", " ")
+        self._package = package
+        self._name = package.replace("_", " ")
         self._log = directory / f"{package}.log"
         self._failure_file = directory / f"{package}.failure"
 
@@ -195,7 +196,8 @@ class FaultLayers:
         return ClockShift(error_ns=_CLOCK_ERROR_NS, **reading)
 
     def _measure_disk(self) -> Iterator[Measurement]:
-        baseline, totals = _read_json(self._baseline_file), self._disk.call("counts")
+        baseline = _read_json(self._baseline_file)
+        totals = self._disk.call("counts")
         if totals["writes"] == self._last_writes:  # the node may write only to memory mappings, which is slower to see
             totals = self._disk.call("counts", flush=True)
         self._last_writes = totals["writes"]

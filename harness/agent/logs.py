@@ -129,7 +129,8 @@ class TraceFollower:
 
         The age is 0 if the event has no timestamp.
         """
-        deadline_s, quoted_kinds = time.monotonic() + limit_s, [json.dumps(kind).encode() for kind in kinds]
+        deadline_s = time.monotonic() + limit_s
+        quoted_kinds = [json.dumps(kind).encode() for kind in kinds]
         while True:
             events = (
                 _parse_event(line) for line in self._read_new_lines() if any(quoted in line for quoted in quoted_kinds)
@@ -158,7 +159,8 @@ class TraceFollower:
 def _parse_event(line: bytes) -> tuple[str, int]:
     """Return the kind and the age in nanoseconds of a trace event; an empty kind if the line is malformed."""
     try:
-        event, now_ns = json.loads(line), time.monotonic_ns()
+        event = json.loads(line)
+        now_ns = time.monotonic_ns()
         return str(event["kind"]), max(0, now_ns - int(event.get("time_ns", now_ns)))
     except (ValueError, KeyError, TypeError):  # cut off by a kill
         return "", 0

@@ -53,7 +53,8 @@ from .stray_data import StrayData
 
 _DEADLINE_S = 10.0
 _CHUNK_BYTES = 1 << 20
-_SAMPLES_PER_PERIOD, _MAX_SAMPLED_PERIODS = 25, 4
+_SAMPLES_PER_PERIOD = 25
+_MAX_SAMPLED_PERIODS = 4
 _QUEUE_COUNTS_FILE = "packets.json"
 _BASELINE_MEMORY_FILE = "memory.json"
 _LOG_FILE = "node.log"
@@ -271,7 +272,8 @@ class Agent:
 
         Without ip6tables, link-local sources are skipped, and any other IPv6 source raises `FilterError`.
         """
-        chain, port = self._filters.chain(kind), self._probe_port
+        chain = self._filters.chain(kind)
+        port = self._probe_port
         ipv4 = [source for source in sources if not is_ipv6(source)]
         ipv6 = [*filter(is_ipv6 if self._filters.has_ipv6 else is_routable_ipv6, sources)]
         self._filters.install(kind, rules(chain, ipv4, port), at_ns, rules(chain, ipv6, port) if ipv6 else ())
@@ -307,7 +309,8 @@ class Agent:
 
         Probes bypass shaping, because they only test for partitions and would distort the counters.
         """
-        shaping, chain = Traffic(**traffic), self._filters.chain(kind)
+        shaping = Traffic(**traffic)
+        chain = self._filters.chain(kind)
         probe_rule = f"-A {chain} {probe_match(self._probe_port)} -j RETURN"
         if shaping == Traffic(loss=shaping.loss):
             self._filters.install(kind, [probe_rule, *loss_rules(chain, sources, self._address, shaping.loss)])
@@ -406,7 +409,9 @@ class Agent:
 
     def capabilities(self) -> dict[str, bool]:
         """Return which of the faults that need support from the kernel are possible here."""
-        chain, peer, number = self._filters.chain("try"), ["192.0.2.1"], self._queue_number
+        chain = self._filters.chain("try")
+        peer = ["192.0.2.1"]
+        number = self._queue_number
         return {
             "partition": self._filters.supports_rules(drop_rules(chain, peer, self._probe_port)),
             "clients": self._filters.supports_rules(client_rules(chain, peer, self._address, 1)),
@@ -435,7 +440,8 @@ class Agent:
         """Return the externally visible state of the node; see `NodeObservation`."""
         self._stray_data.find()  # soon after a restart, before updates have replaced the old content
         filters = self._filters.counts()
-        node, listeners = self._node.state(), self._port.listeners()
+        node = self._node.state()
+        listeners = self._port.listeners()
         ports = PortUse(listeners, () if listeners else self._port.candidate_endpoints())
         measured = {type(measurement).__name__: measurement for measurement in (ports, *self._measure(filters))}
         return {
@@ -449,8 +455,10 @@ class Agent:
 
     def _observe_role(self, role: str, listeners: Sequence[Listener]) -> dict[str, object]:
         """Return the state of a role as `observe` does, with the listeners that do not belong to another role."""
-        process, others = self._roles[role], [tree for name, tree in self._roles.items() if name != role]
-        state, own = process.state(), _exclude_listeners(listeners, others)
+        process = self._roles[role]
+        others = [tree for name, tree in self._roles.items() if name != role]
+        state = process.state()
+        own = _exclude_listeners(listeners, others)
         return {
             "pid": state.pid if state else None,
             "paused": self._is_paused(process, own),
@@ -506,7 +514,8 @@ class Agent:
 
         Every call also records the current listeners in `NodeProcess.listener_pids`.
         """
-        has_exited, listeners = self._node.has_exited_unexpectedly(), self._port.listeners()
+        has_exited = self._node.has_exited_unexpectedly()
+        listeners = self._port.listeners()
         self._node.record_listeners(listener.pid for listener in listeners)
         running_roles = [tree for tree in self._roles.values() if tree.state()]
         return _exclude_listeners(listeners, running_roles) if has_exited else ()
@@ -540,7 +549,8 @@ class Agent:
 
     def _sample_stopped_share(self) -> float:
         """Sample the node's processes for one period, and return the fraction of samples in which they were stopped."""
-        stopped, pids = 0, [state.pid for state in self._node.tree()]
+        stopped = 0
+        pids = [state.pid for state in self._node.tree()]
         for _ in range(_SAMPLES_PER_PERIOD):
             stopped += are_stopped(filter(None, map(read_process_state, pids)))
             time.sleep(PERIOD_S / _SAMPLES_PER_PERIOD)

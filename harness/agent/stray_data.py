@@ -39,12 +39,17 @@ _OF_THE_HARNESS = (
 _SHARED = r"/(tmp|var(/tmp|/lib)?|home(/[^/]+)?|root|opt|srv|mnt|etc|usr(/local)?)?"
 """Directories in which other programs have their files too."""
 
-_MAX_ENTRIES, _MAX_FILES, _SAMPLE_SIZE = 20_000, 64, 1 << 18
+_MAX_ENTRIES = 20_000
+_MAX_FILES = 64
+_SAMPLE_SIZE = 1 << 18
 _MIN_COMPARED_SIZE = 512
 """Smaller files may be alike even if they were written from scratch."""
-_ACCESS, _MODIFY, _CLOSE_WRITE = 0x1, 0x2, 0x8
+_ACCESS = 0x1
+_MODIFY = 0x2
+_CLOSE_WRITE = 0x8
 _EVENT = struct.Struct("=iI8x")  # the watch and the kind; events of files have no name
-_RESTART_TIMEOUT_S, _RESTART_POLL_S = 30.0, 0.001
+_RESTART_TIMEOUT_S = 30.0
+_RESTART_POLL_S = 0.001
 _CLOCK_OF_FILES = 5  # CLOCK_REALTIME_COARSE
 
 
@@ -83,7 +88,8 @@ class StrayData:
     """The search on one node. `list_pids` returns the node's processes, unless they have their own container."""
 
     def __init__(self, directory: Path, list_pids: Callable[[], Sequence[int]]) -> None:
-        self._directory, self._list_pids = directory.resolve(), list_pids
+        self._directory = directory.resolve()
+        self._list_pids = list_pids
         self._resources = ExitStack()
         self._is_in_container = False
         self._places: list[_Place] = []
@@ -164,7 +170,9 @@ class StrayData:
         self.find()
         self._resources.close()
         self._root_resources.close()
-        self._places, self._mapped, self._watched = [], {}, {}
+        self._places = []
+        self._mapped = {}
+        self._watched = {}
 
     def _read_events(self) -> None:
         """Find the files that were read before they were changed."""
@@ -197,7 +205,8 @@ class StrayData:
         return self._list_pids() or (list_foreign_pids() if self._is_in_container else ())
 
     def _add_places_of(self, pid: int, named: Iterable[str], private: str | None) -> None:
-        root, mapped = f"/proc/{pid}/root", list_mapped_files(pid)
+        root = f"/proc/{pid}/root"
+        mapped = list_mapped_files(pid)
         self._root_device = None if self._list_pids() else os.stat(root).st_dev
         for path in {*list_written_files(pid), *mapped, *named}:
             self._add_named_place(root, path)
@@ -230,7 +239,8 @@ class StrayData:
     def _walk(self, place: _Place) -> Iterator[tuple[str, str, os.stat_result]]:
         """Yield the regular files of one file system, each with its path for the node and one for this process."""
         pending = deque([(place.path, f"/proc/self/fd/{place.descriptor}", place.pattern)])
-        device, count = os.fstat(place.descriptor).st_dev, 0
+        device = os.fstat(place.descriptor).st_dev
+        count = 0
         while pending and count < _MAX_ENTRIES:
             directory, route, pattern = pending.popleft()
             names = []
@@ -262,7 +272,8 @@ class StrayData:
         return _WatchedFile(path, descriptor, _read_sample(descriptor), status.st_mtime_ns, accessed_ns)
 
     def _add_watch(self, file: _WatchedFile) -> None:
-        route, events = b"/proc/self/fd/%d" % file.descriptor, _ACCESS | _MODIFY | _CLOSE_WRITE
+        route = b"/proc/self/fd/%d" % file.descriptor
+        events = _ACCESS | _MODIFY | _CLOSE_WRITE
         with self._lock:
             self._watched[libc.call("inotify_add_watch", self._inotify, route, events)] = file
 

@@ -78,7 +78,8 @@ def _convert(
 
     `last` is the entry before the segment, as (index, term).
     """
-    header, begin = b"", 0
+    header = b""
+    begin = 0
     # A crash may have left a later segment in today's format.
     found = read_as(_old_headers if format_of(name, data) == 1 else _headers, name, data, 0)
     if found is not None:
@@ -88,7 +89,8 @@ def _convert(
         header = encode_record(Header(FORMAT, identity.cluster, old.node, old.segment, old.hard_state, *last))
     end = begin
     while end and (batch := read_as(_batches, name, data, end)) is not None:
-        entries, end = batch[0].entries, batch[1]
+        entries = batch[0].entries
+        end = batch[1]
         if entries:
             last = entries[-1].index, entries[-1].term
     if end < max(1, len(data)) and not is_last:

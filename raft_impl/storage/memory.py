@@ -32,7 +32,8 @@ class _MemoryFile:
         self._content.data += data
 
     def sync_target(self) -> Callable[[], None]:
-        content, size = self._content, len(self._content.data)
+        content = self._content
+        size = len(self._content.data)
 
         def sync() -> None:
             self._files.check_sync()
@@ -116,7 +117,8 @@ class MemoryFiles:
 
 def _lose_pages(content: _Content, rng: random.Random, tear: bool) -> int:
     """Let each unsynced page survive whole, in part or not at all; return the number of bytes lost."""
-    lost, end = 0, content.synced
+    lost = 0
+    end = content.synced
     for start in range(content.synced, len(content.data), PAGE_BYTES):
         stop = min(start + PAGE_BYTES, len(content.data))
         kept = rng.choice((0, rng.randint(0, stop - start), stop - start)) if tear else 0
@@ -124,5 +126,6 @@ def _lose_pages(content: _Content, rng: random.Random, tear: bool) -> int:
         lost += stop - start - kept
         end = start + kept if kept else end
     del content.data[end:]
-    content.synced, content.name_durable = len(content.data), True
+    content.synced = len(content.data)
+    content.name_durable = True
     return lost

@@ -79,7 +79,8 @@ def _parse_number(word: str) -> object:
     integer = re.fullmatch(INTEGER, word)
     if integer:
         return _parse_integer(word, integer)
-    floating, ratio = re.fullmatch(FLOAT, word), re.fullmatch(RATIO, word)
+    floating = re.fullmatch(FLOAT, word)
+    ratio = re.fullmatch(RATIO, word)
     if floating and not (word.lstrip("+-").isdecimal()):  # 08 is neither octal nor decimal
         return _parse_float(*floating.groups())
     if ratio and int(ratio[2]):
@@ -90,10 +91,12 @@ def _parse_number(word: str) -> object:
 
 def _parse_integer(word: str, match: re.Match[str]) -> int:
     """Return the decimal, hexadecimal, octal or radix integer that matched `INTEGER`. Raises EdnError."""
-    digits, base = match["d"], 10
+    digits = match["d"]
+    base = 10
     for name, group_base in (("x", 16), ("o", 8), ("digits", int(match["radix"] or 0))):
         if match[name] is not None:
-            digits, base = match[name], group_base
+            digits = match[name]
+            base = group_base
     try:
         return int(match[1] + digits, base)
     except ValueError:

@@ -53,7 +53,9 @@ class _BlockParser:
     """Alternates between runs of regular maps and the general parser."""
 
     def __init__(self, fields: FieldMapper, limits: FileLimits) -> None:
-        self.reader, self._converter, self._fields = FileReader(fields.source, limits), FormConverter(fields), fields
+        self.reader = FileReader(fields.source, limits)
+        self._converter = FormConverter(fields)
+        self._fields = fields
         self._line = 1
         self._field_numbers = dict(STANDARD_FIELDS)
 
@@ -74,25 +76,30 @@ class _BlockParser:
 
     def _parse_text(self, text: str) -> Iterator[Batch]:
         """Yield the events of the forms that end in these whole lines."""
-        scanner, writer = create_scanner(text), create_writer(len(text))
+        scanner = create_scanner(text)
+        writer = create_writer(len(text))
         position = line_start = line_end = 0
         while position < len(text):
             if self._has_standard_fields and self.reader.is_between_forms:
                 run = k.MapRun([], [], position, self._line)
                 k.read_maps(scanner, self._field_numbers, writer if self._fields.raw_values else None, run)
                 if run.events:
-                    position, self._line, self.reader.form_line = run.end, run.line, run.line
+                    position = run.end
+                    self._line = run.line
+                    self.reader.form_line = run.line
                     yield run.lines, run.events
                     continue
             if position >= line_end:  # once for each line, since a line may hold the whole history
-                line_start, line_end = text.rfind("\n", 0, position) + 1, text.find("\n", position) + 1 or len(text)
+                line_start = text.rfind("\n", 0, position) + 1
+                line_end = text.find("\n", position) + 1 or len(text)
                 line_text = text[line_start:line_end]
             if found := next(self.reader.read_line(line_text, self._line, position - line_start), None):
                 (line, form), position = found, line_start + self.reader.form_end
                 yield from singly(self._converter.convert(form, line))
                 self._admit_ignored_fields(form)
             else:
-                position, self._line = line_end, self._line + 1
+                position = line_end
+                self._line = self._line + 1
 
     def _admit_ignored_fields(self, form: object) -> None:
         """Let later maps take the fast path if they have the fields that the `FieldMapper` ignored in this one."""

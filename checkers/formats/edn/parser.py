@@ -21,7 +21,9 @@ TOKEN = (
 STRING_END = r'(?s)[^"\\]*+(?:\\.[^"\\]*+)*+"'
 CLOSING_BRACKETS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 PAIR_TAG = r"independent|MapEntry$"
-DISCARD, META, WITH_META = "#_", "^", "^ and its metadata"
+DISCARD = "#_"
+META = "^"
+WITH_META = "^ and its metadata"
 NAMESPACED = "#:"
 
 
@@ -105,7 +107,8 @@ class Reader:
             if kind is None:
                 continue
             if len(stack) == self._base_depth:
-                self.form_line, self.form_length = line, 0
+                self.form_line = line
+                self.form_length = 0
             if kind == "begun":
                 self._string_pieces = [piece[match.start() :]]
                 break
@@ -164,7 +167,9 @@ class Reader:
         raise_recursion_limit(self._limits, depth)
         self._stack.append((bracket, []))
         if self._may_open_wrapper and depth == 1 and bracket in "[(" and not self._is_next_form_dropped():
-            self._may_open_wrapper, self._base_depth, self._wrapper_may_be_form = False, 2, True
+            self._may_open_wrapper = False
+            self._base_depth = 2
+            self._wrapper_may_be_form = True
             self._prefixes.clear()
 
     def _is_next_form_dropped(self) -> bool:
@@ -184,7 +189,8 @@ class Reader:
             raise EdnError(f"{bracket!r} after {self._prefixes[-1][1]}, which needs a form")
         self._stack.pop()
         if depth == self._base_depth == 2:
-            self._base_depth, self._is_wrapper_closed = 1, True
+            self._base_depth = 1
+            self._is_wrapper_closed = True
         elif opened == "{":
             self._add(build_map(items))
         else:

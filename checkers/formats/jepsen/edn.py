@@ -18,8 +18,14 @@ from splitbrain.checkers.history.operation import MISSING, NEMESIS, Event, Event
 from splitbrain.checkers.history.values import Word, freeze
 
 TYPES = get_args(EventType)
-TYPE, F, PROCESS, TIME, INDEX = Word(":type"), Word(":f"), Word(":process"), Word(":time"), Word(":index")
-KEY, VALUE, ERROR = Word(":key"), Word(":value"), Word(":error")
+TYPE = Word(":type")
+F = Word(":f")
+PROCESS = Word(":process")
+TIME = Word(":time")
+INDEX = Word(":index")
+KEY = Word(":key")
+VALUE = Word(":value")
+ERROR = Word(":error")
 VECTOR_FIELDS = (PROCESS, TYPE, F, VALUE, ERROR)
 REQUIRED = (TYPE, F, PROCESS)
 STANDARD_FIELDS = frozenset({*VECTOR_FIELDS, TIME, INDEX, KEY})
@@ -58,12 +64,15 @@ class FormConverter:
     """Converts the forms of one file to events. Maps that have only `known_fields` bypass the `FieldMapper`."""
 
     def __init__(self, fields: FieldMapper) -> None:
-        self._fields, self._clients = fields, ClientTracker()
+        self._fields = fields
+        self._clients = ClientTracker()
         self.known_fields = set() if fields.must_see_every_record else set(STANDARD_FIELDS)
 
     def convert(self, form: object, line: int) -> Iterator[tuple[int, Event]]:
         """Yield (line, event) pairs: one, or as many as the `FieldMapper` finds. Raises HistoryError."""
-        fields, clients, known_fields = self._fields, self._clients, self.known_fields
+        fields = self._fields
+        clients = self._clients
+        known_fields = self.known_fields
         where = f"{fields.source}:{line}"
         if isinstance(form, list) and 3 <= len(form) <= len(VECTOR_FIELDS):
             form = dict(zip(VECTOR_FIELDS, form, strict=False))

@@ -63,7 +63,8 @@ def parse_batches(blocks: Iterable[bytes], parser: LineParser, fields: FieldMapp
 
 def _parse_text(text: str, number: int, parser: LineParser, fields: FieldMapper) -> Generator[Batch, None, int]:
     """Yield the events that are complete after these lines, of which the first has this number. Return the next one."""
-    scanner, writer = create_scanner(text), create_writer(len(text))
+    scanner = create_scanner(text)
+    writer = create_writer(len(text))
     prefixes = Prefixes(bytes(scanner.data).translate(MASK_DIGITS), parser.find_builder, {})
     start = 0
     while start < len(text):
@@ -73,7 +74,9 @@ def _parse_text(text: str, number: int, parser: LineParser, fields: FieldMapper)
         if len(events) > 2:
             yield from singly(parser.flush())
             yield range(number + 1, number + len(events) - 1), events[1:-1]
-            number, start = number + len(events) - 1, text.rfind("\n", 0, scanner.offset - 1) + 1
+            number = number + len(events) - 1
+            start = text.rfind("\n", 0, scanner.offset - 1) + 1
         else:
-            number, start = number + 1, end
+            number = number + 1
+            start = end
     return number

@@ -214,7 +214,8 @@ def _is_step(value: object) -> bool:
 
 def _is_keyed_reply(call: Event, reply: Event) -> bool:
     """Return whether [key nil] was answered with [key v]."""
-    call_pair, reply_pair = _split_value(call), _split_value(reply)
+    call_pair = _split_value(call)
+    reply_pair = _split_value(reply)
     if call_pair is None or reply_pair is None or call.f == "cas":
         return False
     return call_pair[0] == reply_pair[0] and call_pair[1] is None and reply.value != call.value

@@ -30,14 +30,16 @@ def restore_polls(batches: Iterator[Batch], text: NumberedEvents, source: str, t
 
     `text` is read only as far as needed. Raises HistoryError if it has another event at the place of such a poll.
     """
-    printed, skipped = (event for _, event in text if event.process != NEMESIS), 0
+    printed = (event for _, event in text if event.process != NEMESIS)
+    skipped = 0
     for lines, events in batches:
         restored = list(events)
         for position, event in enumerate(events):
             if not _lacks_reply(event):
                 skipped += event.process != NEMESIS
                 continue
-            other, skipped = next(islice(printed, skipped, None), None), 0
+            other = next(islice(printed, skipped, None), None)
+            skipped = 0
             if other is None or (other.process, other.type, other.f) != (event.process, event.type, event.f):
                 problem = f"the poll has no reply, and {text_source} does not have this poll"
                 raise HistoryError(f"{source}:{lines[position]}: {problem}; copy both files from the same test")

@@ -47,7 +47,8 @@ OPERATION_LOGGERS = frozenset({"jepsen.util", "jepsen.print"})
 EMBEDDED_OPERATION = r"(?:^|\s)(?:\d+|:nemesis)\t:(?:invoke|ok|fail|info)\t"
 TEST_START = r"Running test\b|Relative time begins now|Worker 0 starting|Test version "
 EXAMPLE_LINE = "INFO\\t[jepsen worker 0] jepsen.util: 0\\t:invoke\\t:read\\tnil"
-IGNORED, MISMATCH = "ignored", "mismatch"
+IGNORED = "ignored"
+MISMATCH = "mismatch"
 
 
 class JsonLine(msgspec.Struct):
@@ -63,7 +64,9 @@ class LogParser:
     def __init__(
         self, source: str, truncated_tail: TruncatedTail, limits: FileLimits, fields: FieldMapper | None = None
     ) -> None:
-        self._source, self._truncated_tail, self._limits = source, truncated_tail, limits
+        self._source = source
+        self._truncated_tail = truncated_tail
+        self._limits = limits
         self._parser = OperationParser(source, limits)
         self._decode_json = msgspec.json.Decoder(JsonLine).decode
         self._record: OperationLines | None = None
@@ -90,10 +93,13 @@ class LogParser:
             return
         yield from self.flush()
         if entry is not None:
-            logger, message, self._is_2015_format = entry.logger_name, entry.message, False
+            logger = entry.logger_name
+            message = entry.message
+            self._is_2015_format = False
         else:
             assert prefix is not None, "the line has a log prefix or is JSON"
-            logger, message = prefix[prefix.lastgroup or 0], text[prefix.end() :]
+            logger = prefix[prefix.lastgroup or 0]
+            message = text[prefix.end() :]
             self._is_2015_format = prefix.lastgroup == "of_2015"
         if self._is_operation(number, logger, message):
             first, *more = message.split("\n")
@@ -151,7 +157,8 @@ class LogParser:
 
     def flush(self, *, is_truncated: bool = False) -> Iterator[tuple[int, Event]]:
         """Yield the event of the current operation, if any, and clear it. A failed cas gets a normalized error."""
-        record, self._record = self._record, None
+        record = self._record
+        self._record = None
         if record is not None:
             event = self._parser.parse(record, is_truncated=is_truncated)
             self._has_operation = True

@@ -66,7 +66,8 @@ class OperationParser:
     """Turns the operations of one file into events."""
 
     def __init__(self, source: str, limits: FileLimits = DEFAULT_LIMITS) -> None:
-        self._source, self._limits = source, limits
+        self._source = source
+        self._limits = limits
         self._clients = ClientTracker()
         self._continuation: deque[tuple[int, str]] = deque()
 
@@ -85,7 +86,8 @@ class OperationParser:
         )
         if process == NEMESIS:
             return Event(type="info", process=NEMESIS, f=NEMESIS)
-        where, self._continuation = f"{self._source}:{line}", deque(record.continuation)
+        where = f"{self._source}:{line}"
+        self._continuation = deque(record.continuation)
         try:
             f, value, error = (
                 self._parse_tab_separated(rest) if separator == "\t" else self._parse_space_separated(rest, kind)
@@ -184,7 +186,9 @@ class HistoryTxtParser:
     """Turns the lines of a history.txt into events. See `fast_path.LineParser`."""
 
     def __init__(self, source: str, truncated_tail: TruncatedTail, limits: FileLimits) -> None:
-        self._source, self._truncated_tail, self._limits = source, truncated_tail, limits
+        self._source = source
+        self._truncated_tail = truncated_tail
+        self._limits = limits
         self._parser = OperationParser(source, limits)
         self._record: OperationLines | None = None
         self._has_newline = True
@@ -209,7 +213,8 @@ class HistoryTxtParser:
 
     def flush(self, *, is_truncated: bool = False) -> Iterator[tuple[int, Event]]:
         """Yield the event of the current operation, if any, and clear it."""
-        record, self._record = self._record, None
+        record = self._record
+        self._record = None
         if record:
             yield record.first[0], _parse_operation(self._parser, record, self._source, is_truncated=is_truncated)
 

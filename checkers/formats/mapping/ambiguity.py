@@ -69,7 +69,8 @@ def _require_results(fields: FieldMapper, history: History) -> None:
         return
     f = _find_operation_without_results(history, frozenset(QUERIES - {"txn"}))
     if f and any(op.f == f and op.value is not None for op in history):
-        value, result = fields.names["value"], fields.names["result"]
+        value = fields.names["value"]
+        result = fields.names["result"]
         options = f"use --field result={value} if that holds the result, or else --field result={result}"
         raise HistoryError(
             one_line(f"{fields.source}: {f} has a {format_value(value)}, never a {format_value(result)}; {options}")
@@ -90,7 +91,8 @@ def _find_operation_without_results(history: History, names: frozenset[str], bla
 def find_ambiguity(fields: FieldMapper) -> str:
     """Return an error message if an invalid verdict could be due to a misread or ignored field; otherwise ""."""
     if fields.first_stated_ok and fields.first_assumed_ok and "type" not in fields.overrides:
-        where, name = f"{fields.source}:{fields.first_assumed_ok}", fields.names["type"]
+        where = f"{fields.source}:{fields.first_assumed_ok}"
+        name = fields.names["type"]
         return one_line(
             f"{where}: no {format_value(name)}, unlike line {fields.first_stated_ok}, "
             f"and invalid if that means success; write ok, fail or info, or confirm with --field type={name}"
@@ -155,7 +157,8 @@ def find_token_ambiguity(fields: FieldMapper, history: History) -> str:
 
 def _describe_ambiguous_field(fields: FieldMapper, name: str, role: str, problem: str) -> str:
     """Return the error message for an ignored field that may have this role, with the flags that resolve it."""
-    where, default_name = f"{fields.source}:{fields.ignored[name].line}", "value" if role == "result" else role
+    where = f"{fields.source}:{fields.ignored[name].line}"
+    default_name = "value" if role == "result" else role
     options = f"use --field {role}={name} if it holds the {role}, or else --field {role}={default_name}"
     return one_line(f"{where}: {problem}, but the field {format_value(name)} was ignored; {options}")
 

@@ -78,7 +78,8 @@ def is_native(conventions: Conventions) -> bool:
 
 def apply_conventions(events: Sequence[Event], conventions: Conventions) -> list[Event]:
     """Return the events with failed cas and nil reads translated to the native format."""
-    failed_cas, nil_read = conventions.failed_cas, conventions.nil_read
+    failed_cas = conventions.failed_cas
+    nil_read = conventions.nil_read
     names = ("cas",) if nil_read == "value" else ("cas", "read", "txn")
     return [_translate(e, failed_cas, nil_read) if e.f in names and e.type != "invoke" else e for e in events]
 

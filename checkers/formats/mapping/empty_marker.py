@@ -11,14 +11,16 @@ from splitbrain.checkers.history.operation import Event, HistoryError
 from splitbrain.checkers.history.values import Word
 
 RETURNS_ONE_VALUE = frozenset({"read", "get", "dequeue", "pop"})
-OVERWRITES, INSERTIONS = frozenset({"write", "put", "set"}), frozenset({"enqueue", "push"})
+OVERWRITES = frozenset({"write", "put", "set"})
+INSERTIONS = frozenset({"enqueue", "push"})
 
 
 class EmptyMarker:
     """The argument of `--empty`. It is read as JSON if possible, and also matches a string or keyword of that text."""
 
     def __init__(self, text: str, source: str) -> None:
-        self._text, self._source = text, source
+        self._text = text
+        self._source = source
         self._forms: list[object] = [text, Word(f":{text.removeprefix(':')}")]
         with suppress(msgspec.DecodeError, RecursionError):
             self._forms.append(msgspec.json.decode(text))

@@ -39,7 +39,8 @@ QUERIES = READ_OPERATIONS | {"drain", "generate"}
 """Operations that are called for their results."""
 
 UNITS = ("ns|nanos(econds)?", "us|micros(econds)?", "ms|millis(econds)?", "s|secs?|seconds")
-_START, _END = "start|begin|call|invoke?|invocation", "end|finish|return|complete?|completion|stop"
+_START = "start|begin|call|invoke?|invocation"
+_END = "end|finish|return|complete?|completion|stop"
 _TIME = r"(ed)?(time|at|ts|timestamp)?(ns|us|ms|s)?"
 RESULT_NAMES = r"result|res|output|out|response|resp|reply|answer|ret|returnvalue|retval"
 EVENT_ALIASES = {
@@ -114,7 +115,10 @@ class FieldMapper:
         renames: Mapping[str, str] | None = None,
         excluded: Collection[str] = (),
     ) -> None:
-        self.source, self.overrides, self.renames, self.excluded = source, overrides or {}, renames or {}, excluded
+        self.source = source
+        self.overrides = overrides or {}
+        self.renames = renames or {}
+        self.excluded = excluded
         self.paths = FieldPaths(self.overrides)
         self.calls = CallMatcher(source, has_key_parts="," in self.overrides.get("key", ""))
         self._has_returns = False
@@ -185,11 +189,9 @@ class FieldMapper:
             self._fill_defaults(by_role)
         if self.are_operations is False and self.must_see_every_record:
             self._match_with_call(by_role, line)
-        process, f, kind = (
-            _strip_colon(as_integer(by_role.get("process"))),
-            self.rename(by_role.get("f")),
-            _strip_colon(by_role.get("type")),
-        )
+        process = _strip_colon(as_integer(by_role.get("process")))
+        f = self.rename(by_role.get("f"))
+        kind = _strip_colon(by_role.get("type"))
         if self.paths.parts:
             self._choose_among_fields(by_role, f)
         if process == NEMESIS:
@@ -232,7 +234,8 @@ class FieldMapper:
 
     def _match_with_call(self, by_role: dict[str, Any], line: int) -> None:
         """Give a call or a return the type of an event, and a completion the fields that it omits."""
-        kind, error = _strip_colon(by_role.get("type")), by_role.get("error")
+        kind = _strip_colon(by_role.get("type"))
+        error = by_role.get("error")
         if self._has_returns and (translated := translate_kind(kind)):
             is_failure = translated == "ok" and _is_error(error)
             kind = by_role["type"] = translated if not is_failure else "fail" if is_mismatch(error) else "info"
@@ -280,7 +283,8 @@ class FieldMapper:
 
     def _fill_defaults(self, by_role: dict[str, Any]) -> None:
         """Give a client's record the `defaults` that it omits. An annotation or an event of the nemesis gets none."""
-        process, kind = _strip_colon(by_role.get("process")), _strip_colon(by_role.get("type"))
+        process = _strip_colon(by_role.get("process"))
+        kind = _strip_colon(by_role.get("type"))
         is_event = _is_event_type(kind) and (kind != "info" or process is not None)
         if process != NEMESIS and (is_event or is_transaction(by_role.get("value"))):
             by_role.update({role: name for role, name in self.defaults.items() if by_role.get(role) is None})
@@ -334,7 +338,8 @@ class FieldMapper:
         If the record has no result field, its value is the result of a query, or the argument of any other operation.
         """
         is_result = "result" not in by_role and f in QUERIES and f != "txn"
-        value, key = None if is_result else by_role.get("value"), by_role.get("key")
+        value = None if is_result else by_role.get("value")
+        key = by_role.get("key")
         call = Event(time=by_role["start"], type="invoke", process=process, f=f, key=key, value=value)
         end = _build_event(by_role, self._infer_status(by_role, f, line), process, f)
         if end.type == "fail" and any(is_mismatch(by_role.get(role)) for role in ("type", "result", "error")):
@@ -347,11 +352,14 @@ class FieldMapper:
         Without an end time, ok becomes info, and fail is an error. A read that found no key is ok, and is noted in
         `first_not_found`.
         """
-        kind, error, result = by_role.get("type"), by_role.get("error"), by_role.get("result")
+        kind = by_role.get("type")
+        error = by_role.get("error")
+        result = by_role.get("result")
         if kind is None and f not in QUERIES and type(result) is str and OUTCOMES.get(result.lower(), "ok") != "ok":
             kind = result
         if f in ("read", "get") and (kind == 404 or (kind is None and _is_not_found(error))):
-            kind, self.first_not_found = "ok", self.first_not_found or line
+            kind = "ok"
+            self.first_not_found = self.first_not_found or line
         if kind is None:
             kind = "ok" if not _is_error(error) else "fail" if is_mismatch(error) else "info"
         status = OUTCOMES.get(str(_strip_colon(kind)).lower()) or HTTP_OUTCOMES.get(str(kind))
@@ -378,7 +386,8 @@ class FieldMapper:
         if self.are_operations and "end" not in self.names:
             raise HistoryError(f"{self.source}: operations have a start but no end; add it, or use --field end=NAME")
         if self.are_operations:
-            start, end = self.names["start"], self.names["end"]
+            start = self.names["start"]
+            end = self.names["end"]
             if len({_parse_time_unit(start), _parse_time_unit(end)} - {None}) > 1:
                 problem = f"{format_value(start)} and {format_value(end)} are in different units"
                 raise HistoryError(f"{self.source}: {problem}; record both times in one unit")

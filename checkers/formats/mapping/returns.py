@@ -30,7 +30,8 @@ class CallMatcher:
     """
 
     def __init__(self, source: str, has_key_parts: bool) -> None:
-        self._source, self._has_key_parts = source, has_key_parts
+        self._source = source
+        self._has_key_parts = has_key_parts
         self._open: dict[str, _Call] = {}
         self._busy: set[str] = set()
         self.has_late_keys = False
@@ -38,7 +39,8 @@ class CallMatcher:
 
     def complete(self, by_role: dict[str, Any], kind: object, line: int) -> None:
         """Fill in the fields that the record omits. Raises HistoryError if its `id` matches no single call."""
-        call_id, process = by_role.get("id"), by_role.get("process")
+        call_id = by_role.get("id")
+        process = by_role.get("process")
         match = repr(process) if call_id is None else f"id {format_value(call_id)}"
         if call_id is not None and (match in self._open) == (kind == "invoke"):
             problem = "a second open call" if kind == "invoke" else "a return, but no open call,"

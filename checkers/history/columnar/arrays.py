@@ -92,7 +92,8 @@ def group_by_key(key: Words, events: Words, keys: int) -> tuple[Groups, Groups]:
 
     The key with the fewest operations comes first.
     """
-    operation_counts, event_counts = make_array(keys), make_array(keys)
+    operation_counts = make_array(keys)
+    event_counts = make_array(keys)
     kernels.count_by_key(key, events, operation_counts, event_counts)
     by_size = sort_indexes(range(keys), operation_counts)
     rank = sort_indexes(range(keys), by_size)

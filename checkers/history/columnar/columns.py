@@ -74,7 +74,9 @@ class Columns:
         events: "array[int]",
         kinds: "Kinds | None" = None,
     ) -> None:
-        self.keys, self.key, self.events = keys, key, events
+        self.keys = keys
+        self.key = key
+        self.events = events
         self._operations = operations
         if kinds is not None:
             self.names, self.kinds, self.kind = kinds
@@ -128,7 +130,8 @@ class Columns:
 
     def prefix(self, operations: Sequence[Operation], last: int) -> "Columns":
         """Return the columns of a prefix, given its operations and the code of its `last` event."""
-        events, key = self.events[: self.events.index(last) + 1], self.key[: len(operations)]
+        events = self.events[: self.events.index(last) + 1]
+        key = self.key[: len(operations)]
         kinds = self._compute_kinds_of_prefix(operations, events) if self.has_kinds else None
         keys = self.keys[: max(key, default=-1) + 1]  # they are numbered in order of their first calls
         return Columns(operations, keys, key, events, kinds)
@@ -136,7 +139,8 @@ class Columns:
     def _compute_kinds_of_prefix(self, operations: Sequence[Operation], events: "array[int]") -> "Kinds":
         """Return the kinds of a prefix's operations. Those pending at its end count as indeterminate."""
         numbers = {name: number for number, name in enumerate(interruptible(self.names))}
-        kinds, kind = [*self.kinds], self.kind[: len(operations)]
+        kinds = [*self.kinds]
+        kind = self.kind[: len(operations)]
         for index in interruptible(find_pending(events, len(operations))):
             operation = operations[index]
             kind[index] = numbers.setdefault(kind_key(operation), len(kinds))

@@ -45,8 +45,11 @@ BYTES_PER_NAME = 160
 MAX_REPR_LENGTH = 100  # characters of a value in a message
 EVENTS_PER_CLOCK_CHECK = 1 << 16
 MAX_UNREPORTED_SKEW_NS = 1_000_000  # times that run backwards by more than this are reported
-PROCESS_TYPES, INDEX_TYPES, INTEGER_TYPES = frozenset({int, str}), frozenset({int, NoneType}), {int}
-VERSION_TYPES, ERROR_TYPES = frozenset({int, UnsetType, NoneType}), frozenset({str, UnsetType, NoneType})
+PROCESS_TYPES = frozenset({int, str})
+INDEX_TYPES = frozenset({int, NoneType})
+INTEGER_TYPES = {int}
+VERSION_TYPES = frozenset({int, UnsetType, NoneType})
+ERROR_TYPES = frozenset({str, UnsetType, NoneType})
 REPLY_FIELDS = "version", "error", "actual", "replied"
 
 
@@ -82,8 +85,11 @@ class Recording:
 
     def __init__(self, source: str, meter: Meter | None = None, limits: FileLimits = DEFAULT_LIMITS) -> None:
         self.source = source
-        self.line, self.code, self.process = array("q"), array("i"), array("i")
-        self.time, self.value = array("q"), array("q")
+        self.line = array("q")
+        self.code = array("i")
+        self.process = array("i")
+        self.time = array("q")
+        self.value = array("q")
         self.key: Integers | None = None
         self.index: Integers | None = None  # None while every index equals the zero-based line number
         self.version: Integers | None = None
@@ -91,7 +97,10 @@ class Recording:
         self.actual: Integers | None = None
         self.replied: Integers | None = None
         self.table = ValueTable(limits)
-        self.names, self.processes, self.keys, self.errors = Interner(), Interner(), Interner(), Interner({UNSET: 0})
+        self.names = Interner()
+        self.processes = Interner()
+        self.keys = Interner()
+        self.errors = Interner({UNSET: 0})
         self.key_values: list[Key] = []
         self.replies_have_arguments = False
         """Whether the argument of an update may appear only in its completion, as in Jepsen's formats."""
@@ -122,7 +131,8 @@ class Recording:
 
     def add(self, lines: Sequence[int], events: Sequence[Event]) -> None:
         """Validate a batch of events, append them with their line numbers, and charge their memory to the meter."""
-        before, line_column = len(self.code), array("q", lines)
+        before = len(self.code)
+        line_column = array("q", lines)
         code, process = self._encode_names(lines, events)
         self.code += code
         self.process += process
@@ -143,7 +153,8 @@ class Recording:
     def _encode_names(self, lines: Sequence[int], events: Sequence[Event]) -> "tuple[Integers, Integers]":
         """Return the code and the process number of each event. Raises HistoryError if a name is malformed."""
         code, types, process = (array("i", [0]) * len(events) for _ in range(3))
-        known_names, type_numbers = len(self.names), Interner(TYPES)
+        known_names = len(self.names)
+        type_numbers = Interner(TYPES)
         if not (
             k.read_names(events, "f", self.names, code)
             and all(type(f) is str and f for f in _list_added(self.names, known_names))
@@ -159,7 +170,8 @@ class Recording:
     def _raise_malformed(self, lines: Sequence[int], events: Sequence[Event]) -> NoReturn:
         """Raise for the first event with a malformed field."""
         for line, event in zip(lines, events, strict=True):
-            where, process_type = f"{self.source}:{line}:", type(event.process)
+            where = f"{self.source}:{line}:"
+            process_type = type(event.process)
             if process_type not in PROCESS_TYPES:
                 raise HistoryError(f"{where} process {event.process!r}; a process must be an integer or a string")
             if type(event.f) is not str or not event.f:
@@ -261,7 +273,8 @@ class Recording:
         """Add the fields that only some completions have."""
         if all(getattr(self, field) is None and k.is_always(events, field, UNSET) for field in REPLY_FIELDS):
             return
-        versions, errors = [event.version for event in events], [event.error for event in events]
+        versions = [event.version for event in events]
+        errors = [event.error for event in events]
         actuals = [event.actual for event in events]
         count = len(versions)
         if None in versions or None in errors or None in actuals:
@@ -308,7 +321,8 @@ class Recording:
         """Charge the growth of the recording to the meter. Raises BudgetExceededError if the budget runs out."""
         size = sum(column.itemsize * len(column) for column in self._columns().values()) + self.table.size
         size += BYTES_PER_NAME * (len(self.names) + len(self.processes) + len(self.keys) + len(self.errors))
-        grown, self._size = size - self._size, size
+        grown = size - self._size
+        self._size = size
         if not (self._meter.spend(0, grown) and self._meter.read_clock()):
             last = lines[-1] if lines else 0
             raise BudgetExceededError(f"{self._meter.exhausted} while {self.source} was read, after line {last:,}")
@@ -320,7 +334,8 @@ class Recording:
         if `replies_have_arguments`, fills in missing arguments.
         """
         if self._fractional_times is not None:
-            self.time, self._fractional_times = to_nanoseconds(self._fractional_times), None
+            self.time = to_nanoseconds(self._fractional_times)
+            self._fractional_times = None
         if self.by_index and not self._ascending:
             self._sort_by_index()
         pairs = self._pair_events()
@@ -334,7 +349,8 @@ class Recording:
         """Copy each key from the completion. Raises HistoryError if there is none, since any key may be affected."""
         for call, end in zip(interruptible(pairs.calls), pairs.ends, strict=True):
             if end == MISSING:
-                where, advice = f"{self.source}:{self.line[call]}", "record the key in invocations too"
+                where = f"{self.source}:{self.line[call]}"
+                advice = "record the key in invocations too"
                 raise HistoryError(f"{where}: no completion, but only completions have the whole key; {advice}")
             key[call] = key[end]
 
@@ -344,7 +360,9 @@ class Recording:
         This applies if no invocation of that name has an argument. Raises HistoryError if such an update is
         indeterminate, since it may have written anything.
         """
-        value, code, completed = self.value, self.code, set[int]()
+        value = self.value
+        code = self.code
+        completed = set[int]()
         updates = {number << TYPE_BITS for name, number in self.names.items() if name in UPDATES}
         updates -= {code[call] for call in pairs.calls if value[call] != NONE_CODE}
         bare = [(call, end) for call, end in zip(pairs.calls, pairs.ends, strict=True) if value[call] == NONE_CODE]
@@ -355,7 +373,8 @@ class Recording:
                 completed.add(code[call])
         for call, end in bare:
             if code[call] in completed and (end < 0 or code[end] & TYPE == INFO):
-                where, f = f"{self.source}:{self.line[call]}", self.f_of(call)
+                where = f"{self.source}:{self.line[call]}"
+                f = self.f_of(call)
                 raise HistoryError(f"{where}: {f} did not complete, and only completions say what was written")
 
     def _sort_by_index(self) -> None:
@@ -364,7 +383,8 @@ class Recording:
         index = self.index
         order = array("q", sorted(range(len(self)), key=index.__getitem__))
         for position in interruptible(range(1, len(order))):
-            first, second = order[position - 1], order[position]
+            first = order[position - 1]
+            second = order[position]
             if index[first] == index[second] and not (self.calls_inferred and self.code[first] & TYPE == INVOKE):
                 lines = f"{self.source}:{self.line[second]}: index {index[second]} is also on line"
                 advice = "indexes must be unique; for several logs in one file, use --order time"
@@ -384,8 +404,11 @@ class Recording:
 
     def _pair_events(self) -> Pairs:
         """Match each client invocation with the next completion of its process. Raises HistoryError on a mismatch."""
-        calls, ends, events = array("i", [0]) * len(self), array("i", [MISSING]) * len(self), make_array(len(self))
-        nemesis, pending = self.processes.get(NEMESIS, MISSING), make_array(len(self.processes), MISSING)
+        calls = array("i", [0]) * len(self)
+        ends = array("i", [MISSING]) * len(self)
+        events = make_array(len(self))
+        nemesis = self.processes.get(NEMESIS, MISSING)
+        pending = make_array(len(self.processes), MISSING)
         keys = array("i") if self.key is None or self.replies_have_keys else self.key
         pairing = k.Pairing(self.code, self.process, keys, nemesis, pending, calls, ends, events)
         for first in range(0, len(self), EVENTS_PER_CLOCK_CHECK):
@@ -395,7 +418,8 @@ class Recording:
                 self._raise_still_pending(wrong, calls[pending[self.process[wrong]]])
             if wrong != MISSING:
                 self._raise_unmatched(wrong, pending[self.process[wrong]], calls)
-        operation_count, event_count = pairing.operation_count, pairing.event_count
+        operation_count = pairing.operation_count
+        event_count = pairing.event_count
         del pairing  # an array cannot shrink while there is a view of it
         del calls[operation_count:], ends[operation_count:], events[event_count:]
         return Pairs(calls, ends, events)
@@ -407,7 +431,8 @@ class Recording:
 
     def _raise_still_pending(self, number: int, invocation: int) -> NoReturn:
         """Raise HistoryError because event `number` is a call by a process whose earlier `invocation` is still open."""
-        line, process = self.line[number], self.process_of(number)
+        line = self.line[number]
+        process = self.process_of(number)
         if process == UNKNOWN_PROCESS:
             raise HistoryError(
                 f"{self.source}:{line}: this invocation overlaps that of line {self.line[invocation]}, and no process "
@@ -453,7 +478,9 @@ class Recording:
 
     def describe_disorder(self) -> str:
         """Return a warning about times that run backwards, or "" if none does by more than 1 ms."""
-        latest, worst, count = -1 << 63, 0, 0
+        latest = -1 << 63
+        worst = 0
+        count = 0
         for time in () if self.is_chronological() else self.time:
             if time == MISSING:
                 continue

@@ -32,7 +32,8 @@ class LazyJsonTable(ValueTable):
     def __init__(self, source: str, limits: FileLimits) -> None:
         super().__init__(limits)
         self._source = source
-        self.text, self.starts = bytearray(), array("q", [0])
+        self.text = bytearray()
+        self.starts = array("q", [0])
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
         """Append the values as JSON text and return new codes. A batch with UNSET is encoded as in `ValueTable`."""
@@ -74,7 +75,8 @@ class LazyJsonTable(ValueTable):
 
     def parsed_values(self, codes: Iterable[Code]) -> Iterator[object]:
         """Yield the values with their lists and maps unfrozen. Raises HistoryError as `value` does."""
-        text, starts = self.text, self.starts
+        text = self.text
+        starts = self.starts
         for code in codes:
             number = code >> KIND_BITS
             try:
@@ -99,7 +101,8 @@ class UnfrozenTable(ValueTable):
             first = len(self.interned)
             self.interned += values
             return array("q", range(first << KIND_BITS | INTERNED, len(self.interned) << KIND_BITS, 1 << KIND_BITS))
-        codes, interned = super().codes([None if type(value) is list else value for value in values]), self.interned
+        codes = super().codes([None if type(value) is list else value for value in values])
+        interned = self.interned
         for index, value in enumerate(values):
             if type(value) is list:
                 codes[index] = len(interned) << KIND_BITS | INTERNED

@@ -71,8 +71,11 @@ class RecordedOperations(LazyOperations):
     """
 
     def __init__(self, recording: Recording, calls: "Integers", ends: "Integers") -> None:
-        self.recording, self.calls, self.ends = recording, calls, ends
-        self._names, self._processes = [*recording.names], [*recording.processes]
+        self.recording = recording
+        self.calls = calls
+        self.ends = ends
+        self._names = [*recording.names]
+        self._processes = [*recording.processes]
         self._errors: list[str | None] = [None, *list(recording.errors)[1:]]
 
     def __len__(self) -> int:
@@ -120,11 +123,16 @@ class RecordedOperations(LazyOperations):
     def _build_operation(self, call: int, end: int) -> Operation:
         """Return the operation made up of an invocation and its completion."""
         r = self.recording
-        code, time, index, table = r.code[call], r.time[call], r.index, r.table
+        code = r.code[call]
+        time = r.time[call]
+        index = r.index
+        table = r.table
         status = r.code[end] & TYPE if end >= 0 else INFO
         key = r.key_values[r.key[call]] if r.key is not None else None
-        value, call_index = table.value(r.value[call]), (r.line[call] - 1 if index is None else index[call])
-        name, process = self._names[code >> TYPE_BITS], self._processes[r.process[call]]
+        value = table.value(r.value[call])
+        call_index = r.line[call] - 1 if index is None else index[call]
+        name = self._names[code >> TYPE_BITS]
+        process = self._processes[r.process[call]]
         error = self._errors[r.error[end]] if r.error is not None and end >= 0 else None
         return_index = MISSING if end < 0 else r.line[end] - 1 if index is None else index[end]
         if status == INFO:
@@ -134,7 +142,8 @@ class RecordedOperations(LazyOperations):
                 return_index=return_index, line=r.line[call], call_inferred=r.calls_inferred,
                 reported=None if end < 0 else table.value(r.value[end]),
             )  # fmt: skip
-        result, return_time = table.value(r.value[end]), r.time[end]
+        result = table.value(r.value[end])
+        return_time = r.time[end]
         op = Operation(  # with more than 15 keywords, Python would pass them in a dict, at twice the cost
             f=name, value=value, result=result, process=process, key=key, status=STATUS[status],
             echoed=result is not None and result == value and not (r.replied and r.replied[end]),
@@ -150,8 +159,12 @@ class RecordedOperations(LazyOperations):
 
     def outlines(self) -> list[Operation]:
         """Return stand-ins for the operations, with only the fields that a step may read."""
-        r, calls, ends, (examples, shape) = self.recording, self.calls, self.ends, self.shapes
-        names, statuses = [op.f for op in examples], [op.status for op in examples]
+        r = self.recording
+        calls = self.calls
+        ends = self.ends
+        (examples, shape) = self.shapes
+        names = [op.f for op in examples]
+        statuses = [op.status for op in examples]
         fields: tuple[Iterable[object], ...] = (
             [names[number] for number in shape],
             [statuses[number] for number in shape],
@@ -178,7 +191,9 @@ class RecordedOperations(LazyOperations):
         Operations of one shape have the same name and status. If they returned, they also agree on whether they have a
         version or an `actual`, and on whether the error is "mismatch".
         """
-        r, ends, mismatch = self.recording, self.ends, self.recording.errors.get("mismatch", MISSING)
+        r = self.recording
+        ends = self.ends
+        mismatch = self.recording.errors.get("mismatch", MISSING)
         shape_keys = codes = array("i", [0]) * len(ends)
         combine_codes(r.code, self.calls, ends, codes)
         for column, expected in ((r.version, NO_VERSION), (r.actual, UNSET_CODE), (r.error, mismatch)):
@@ -188,7 +203,9 @@ class RecordedOperations(LazyOperations):
         return [self[first] for first in first_indexes(shape, len(distinct))], shape
 
     def group_identical(self) -> "tuple[RecordedOperations, Integers]":
-        r, calls, ends = self.recording, as_words(self.calls), as_words(self.ends)
+        r = self.recording
+        calls = as_words(self.calls)
+        ends = as_words(self.ends)
         columns: list[Iterable[object]] = [self.shapes[1]]
         columns += [r.table.identify(gather(r.value, events)) for events in (calls, ends)]
         columns += [gather(column, ends) for column in (r.version, r.actual, r.replied) if column is not None]
@@ -229,7 +246,9 @@ class RecordedOperations(LazyOperations):
         r = self.recording
         if f not in r.names:
             return ()
-        named, codes, values = r.names[f] << TYPE_BITS, gather(r.code, self.calls), gather(r.value, self.calls)
+        named = r.names[f] << TYPE_BITS
+        codes = gather(r.code, self.calls)
+        values = gather(r.value, self.calls)
         return self.at(indexes_where(lambda code, value: (code == named) & (value & KIND != PAIR), codes, values))
 
     def key_column(self) -> "tuple[list[Key], Integers]":
@@ -261,8 +280,12 @@ class _Selection(RecordedOperations):
     """A subset of a recording's operations. Columns are gathered on first use, since most witnesses go unread."""
 
     def __init__(self, whole: RecordedOperations, indexes: Sequence[int]) -> None:
-        self.recording, self._whole, self._indexes = whole.recording, whole, indexes
-        self._names, self._processes, self._errors = whole._names, whole._processes, whole._errors
+        self.recording = whole.recording
+        self._whole = whole
+        self._indexes = indexes
+        self._names = whole._names
+        self._processes = whole._processes
+        self._errors = whole._errors
 
     def __len__(self) -> int:
         return len(self._indexes)

@@ -31,7 +31,8 @@ class ValueTable:
     """The values of one history. Equal simple values have equal codes; a pair gets a new code each time."""
 
     def __init__(self, limits: FileLimits = DEFAULT_LIMITS) -> None:
-        self.limits, self._safe_depth = limits, min(limits.nesting, MAX_SAFE_DEPTH)
+        self.limits = limits
+        self._safe_depth = min(limits.nesting, MAX_SAFE_DEPTH)
         self.pairs = array("q")
         self.interned: list[object] = [None, UNSET]
         self._numbers: dict[object, int] = {None: 0, UNSET: 1}
@@ -83,7 +84,8 @@ class ValueTable:
 
     def value(self, code: Code) -> object:
         """Return the frozen value of a code."""
-        kind, number = code & KIND, code >> KIND_BITS
+        kind = code & KIND
+        number = code >> KIND_BITS
         if kind == INTEGER:
             return number
         if kind == INTERNED:
@@ -92,7 +94,8 @@ class ValueTable:
 
     def values(self, codes: Iterable[Code]) -> list[object]:
         """Like `value` for many codes, but without a function call per code."""
-        interned, value = self.interned, self.value
+        interned = self.interned
+        value = self.value
         return [
             interned[code >> KIND_BITS]
             if code & KIND == INTERNED
@@ -125,7 +128,8 @@ class ValueTable:
 
 def nesting_depth(value: object, limit: int) -> int:
     """Return how deeply lists, sets and maps are nested, counting no further than `limit` + 1. O(n)."""
-    level, depth = [value], 0
+    level = [value]
+    depth = 0
     while depth <= limit:
         inner: list[object] = []
         has_container = False
@@ -139,5 +143,6 @@ def nesting_depth(value: object, limit: int) -> int:
                 inner.extend(item.values())
         if not has_container:
             break
-        level, depth = inner, depth + 1
+        level = inner
+        depth = depth + 1
     return depth

@@ -19,7 +19,8 @@ from splitbrain.checkers.models.counter import reports_total
 
 MAX_UNSUMMARIZED = 10  # operations
 READ_COUNTS_TRIED = (1, 2, 4, 8, 16, 32, 64)
-MAX_KEPT_ADDITIONS, STEPS_PER_TEST = 100, 5_000
+MAX_KEPT_ADDITIONS = 100
+STEPS_PER_TEST = 5_000
 
 
 class Total(NamedTuple):
@@ -30,7 +31,8 @@ class Total(NamedTuple):
     max_extra: int
 
     def __repr__(self) -> str:
-        low, high = self.known + self.min_extra, self.known + self.max_extra
+        low = self.known + self.min_extra
+        high = self.known + self.max_extra
         return f"between {low} and {high}" if low < high else f"{low}"
 
 
@@ -68,7 +70,8 @@ def summarize_additions(example: Subhistory, explanation: str, initial: int, met
     # One addition of each outcome stays, so that signatures see them all.
     examples = {op.status: op for op in interruptible(adds) if not reports_total(op)}
     kept = sorted({*kept, *examples.values()}, key=lambda op: op.call_rank)
-    bounded_counter, hidden = _build_bounded_counter(kept, adds, initial), len(adds) - sum(op.f == "add" for op in kept)
+    bounded_counter = _build_bounded_counter(kept, adds, initial)
+    hidden = len(adds) - sum(op.f == "add" for op in kept)
     if not explanation:
         although = (
             f", although {describe_operation(before[0])}"
@@ -101,10 +104,12 @@ def _list_candidates(totals: list[Operation], adds: Sequence[Operation], meter: 
 
 def _build_bounded_counter(kept: Sequence[Operation], adds: Sequence[Operation], initial: int) -> Model:
     """Return a counter model that allows for any effect of the additions that are not kept."""
-    start, shown = min(op.call_rank for op in kept if reports_total(op)), {op.call_rank for op in kept}
+    start = min(op.call_rank for op in kept if reports_total(op))
+    shown = {op.call_rank for op in kept}
     before = sum(op.value for op in interruptible(adds) if op.return_rank < start and op.call_rank not in shown)
     omitted = [op.value for op in interruptible(adds) if op.return_rank > start and op.call_rank not in shown]
-    down, up = sum(min(0, value) for value in omitted), sum(max(0, value) for value in omitted)
+    down = sum(min(0, value) for value in omitted)
+    up = sum(max(0, value) for value in omitted)
 
     def step(total: Total, operation: Operation) -> Total | Illegal:
         known = total.known + (operation.value if operation.f == "add" else 0)

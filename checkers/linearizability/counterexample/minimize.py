@@ -106,7 +106,8 @@ def minimize(part: History, blocked: Operation, oracle: Oracle, first_write: Ope
         part = drop_early_pairs(part, oracle.model, oracle.rejects)
     try_every_cut = False
     while True:
-        size, undecided = len(part), len(oracle.undecided_sizes)
+        size = len(part)
+        undecided = len(oracle.undecided_sizes)
         part, first_write = _cut_at_latest_write(part, first_write, blocked, oracle, try_every_cut)
         part = _delete_values_and_reads(part, first_write, oracle)
         if oracle.is_out_of_budget:
@@ -222,13 +223,15 @@ def delta_debug(history: History, groups: Sequence[Indexes], oracle: Oracle, kep
     size = 2 * len(groups)
     while size > 1 and not oracle.is_out_of_budget:
         size = (size + 1) // 2
-        start, count_before = len(groups), len(groups)
+        start = len(groups)
+        count_before = len(groups)
         while start > 0 and oracle.meter.read_clock():
             start = max(0, start - size)
             rest = groups[:start] + groups[start + size :]
             candidate = history.part(sorted(index for group in (*rest, kept) for index in group))
             if oracle.rejects(candidate):
-                groups, smallest = rest, candidate
+                groups = rest
+                smallest = candidate
         if size == 1 and len(groups) < count_before and groups:
             size = 2  # one deletion may have enabled another, so try single groups again
     return smallest
@@ -259,8 +262,10 @@ def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
     unmatched, no pairs are returned.
     """
     returned = [~code for code in interruptible(history.columns.events) if code < 0]
-    adds, removals = defaultdict[State, list[int]](list), defaultdict[State, list[int]](list)
-    pairs, pair_name = list[Pair](), hooks_of(model).pair_name
+    adds = defaultdict[State, list[int]](list)
+    removals = defaultdict[State, list[int]](list)
+    pairs = list[Pair]()
+    pair_name = hooks_of(model).pair_name
     for index, op in zip(returned, iter_outlines(history.at(returned)), strict=True):
         name = pair_name(op)
         if op.status != "ok":

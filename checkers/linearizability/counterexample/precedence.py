@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
 MAX_VALUES = 200
 OperationPair = tuple[Operation | None, Operation]
-_return_rank, _call_rank = attrgetter("return_rank"), attrgetter("call_rank")
+_return_rank = attrgetter("return_rank")
+_call_rank = attrgetter("call_rank")
 
 
 class Edge(NamedTuple):
@@ -166,10 +167,12 @@ def _find_real_time_pair(earlier: Sequence[Operation] | None, later: Sequence[Op
 def _find_chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
     """Return the values tied together by cas, in order. A value that two cas replaced ends its chain."""
     followed = {value: next(iter(graph.successors(value))) for value in graph if graph.out_degree(value) == 1}
-    chains, left = [], set(graph)
+    chains = []
+    left = set(graph)
     starts = [value for value in graph if all(followed.get(before) != value for before in graph.predecessors(value))]
     for start in [*starts, *graph]:
-        chain, value = [], start
+        chain = []
+        value = start
         while value in left:
             left.remove(value)
             chain.append(value)

@@ -57,17 +57,22 @@ def find_shortest_failing_prefix(
         oracle = without_rules if without_rules.rejects(history.prefix(blocked)) else oracle
     best = oracle.decide(history.prefix(blocked))
     if best.answer is not Answer.NOT_LINEARIZABLE:  # the engine used outcomes that came later
-        best, low, high = replace(decision, core=()), high + 1, len(returned) - 1
+        best = replace(decision, core=())
+        low = high + 1
+        high = len(returned) - 1
         if oracle.is_out_of_budget or low > high:
             return blocked, best
     # The answer is usually close to where the engine stopped, so gallop away from there before bisecting.
-    stride, is_later = 1, returned[high] != blocked
+    stride = 1
+    is_later = returned[high] != blocked
     while low < high and not oracle.is_out_of_budget:
         half = (low + high) // 2
-        middle, stride = min(low + stride - 1, half) if is_later else max(high - stride, half), 8 * stride
+        middle = min(low + stride - 1, half) if is_later else max(high - stride, half)
+        stride = 8 * stride
         attempt = oracle.decide(history.prefix(returned[middle]))
         if attempt.answer is Answer.NOT_LINEARIZABLE:
-            high, best = middle, attempt
+            high = middle
+            best = attempt
         else:
             low = middle + 1
     return returned[high], best

@@ -33,7 +33,8 @@ MAX_STEPS = 20_000
 
 def serialize_violation(violation: Violation) -> Counterexample:
     """Return the violation as the data that is stored in results and drawn in reports."""
-    rows, times = violation.rows, TimeFormatter(violation.window, violation.span)
+    rows = violation.rows
+    times = TimeFormatter(violation.window, violation.span)
     left_out = len(violation.window) - len(rows)
     rule, shape = find_violated_rule(violation)
     cycle = _find_cycle(violation)
@@ -124,7 +125,8 @@ def _find_longest_partial_linearization(
     """
     relevant = [op for op in operations if model.is_relevant(op)]
     best: tuple[LinearizedOperation, ...] = ()
-    stack, seen = [_Branch(frozenset(range(len(relevant))), model.initial, ())], set()
+    stack = [_Branch(frozenset(range(len(relevant))), model.initial, ())]
+    seen = set()
     steps = 0
     while stack and steps < max_steps:
         branch = stack.pop()

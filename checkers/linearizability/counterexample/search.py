@@ -62,13 +62,16 @@ def find_counterexample(
     if answer is Answer.OUT_OF_BUDGET and len(example.operations) <= SMALL_CORE and meter.seconds_left == 0:
         answer = _run_wing_gong(example, _create_grace_meter(example.operations, model, meter))
     if answer is Answer.LINEARIZABLE and len(example.operations) < len(history):  # fall back to the whole history
-        known_at, example, explanation = list_by_return(history)[-1], Subhistory(history.operations, model), ""
+        known_at = list_by_return(history)[-1]
+        example = Subhistory(history.operations, model)
+        explanation = ""
         answer = wing_gong.search(history.operations, model, meter.part(steps=meter.budget.steps)).answer
     if answer is not Answer.NOT_LINEARIZABLE:
         meter.read_clock()
         return None
 
-    end_rank, blocked = history.operations[known_at].return_rank, example.blocked
+    end_rank = history.operations[known_at].return_rank
+    blocked = example.blocked
     prefix = prefix_operations(history.operations, end_rank)
     states: tuple[State, ...] = ()
     if not decision.core_conflicts_by_version and blocked.return_rank == end_rank and len(prefix) <= 2 * MAX_STEPS:

@@ -121,7 +121,8 @@ def choose_by_rules(history: History, blocked: int, decision: Decision, oracle: 
 
 def _reuse_anomaly(history: History, blocked: int, decision: Decision) -> Anomaly | None:
     """Return the decision's anomaly if no later reply affects it, to avoid running the rules on a long prefix again."""
-    anomaly, end = decision.anomaly, history.operations[blocked].return_rank
+    anomaly = decision.anomaly
+    end = history.operations[blocked].return_rank
     if anomaly is None or len(history) <= MAX_SHORT_HISTORY or anomaly.blocked.return_rank != end:
         return None
     if any(op.status == "fail" and op.call_rank < end < op.return_rank for op in history):
@@ -138,11 +139,13 @@ def _minimize_anomaly(
     """
     model = oracle.model
     known_at, anomaly = _find_first_proof(history, blocked, anomaly, model, oracle.meter)
-    core, core_oracle = History(anomaly.core, history.source), oracle.with_model(anomaly.judge(model))
+    core = History(anomaly.core, history.source)
+    core_oracle = oracle.with_model(anomaly.judge(model))
     # Only the prefix is searched: an update that returned later would be mistaken for the blocked operation.
     extended = _add_enabling_writes(anomaly, history.prefix(known_at), oracle) if anomaly.relaxed else None
     if extended is not None:
-        core, core_oracle = extended, oracle
+        core = extended
+        core_oracle = oracle
     if len(history) > MAX_SHORT_HISTORY:  # the rules have been run on it already
         oracle = oracle.with_model(dataclasses.replace(model, find_anomaly=None))
     is_long_counter = can_summarize(model) and len(core) > MAX_SHORT_HISTORY  # it is summarized later instead
@@ -167,7 +170,8 @@ def _find_first_proof(
     """
     assert model.find_anomaly is not None, "it found this anomaly"
     returned = list_by_return(history)
-    first, last = returned.index(history.place_of(anomaly.blocked)), returned.index(blocked)
+    first = returned.index(history.place_of(anomaly.blocked))
+    last = returned.index(blocked)
     for index in returned[first : min(last, first + MAX_LATER_RETURNS)]:
         if proven := model.find_anomaly(history.prefix(index).operations):
             return index, proven
@@ -214,7 +218,8 @@ def _minimize_whole(prefix: History, blocked: Operation, decision: Decision, ora
 
     If the model's `with_gaps` variant rejects the prefix, that variant is used instead of either.
     """
-    model, gapped = oracle.model, oracle.model.with_gaps
+    model = oracle.model
+    gapped = oracle.model.with_gaps
     if gapped is not None:
         part = prefix.part([index for index, op in enumerate(prefix) if gapped.is_relevant(op)])
         gapped_oracle = oracle.with_model(gapped)
@@ -273,7 +278,8 @@ def _add_enabling_writes(anomaly: Anomaly, prefix: History, oracle: Oracle) -> H
 def _find_producer(cas: Operation, prefix: History, known: Container[int]) -> Operation | None:
     """Return the last write, or else the last cas, that can have left the value that the cas replaced."""
     old = cas_argument(cas)[0]
-    writes, cas_writes = [], []
+    writes = []
+    cas_writes = []
     for op in prefix:
         if op.call_rank < cas.return_rank and op.call_rank not in known and op.status != "fail":
             if op.f == "write" and op.value == old:

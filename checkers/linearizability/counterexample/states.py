@@ -39,7 +39,8 @@ class _StateEnumerator:
     """A pass over the events that tracks every configuration: the state, and the linearized pending operations."""
 
     def __init__(self, prefix: History, blocked: Operation, model: Model, meter: Meter) -> None:
-        self._model, self._meter = model, meter
+        self._model = model
+        self._meter = meter
         operations = prefix.operations
         self._events = prefix.columns.events
         self._operations = operations

@@ -68,8 +68,10 @@ def encode_operations(operations: Sequence[Operation], model: Model) -> QueueRow
     add_name = "push" if discipline == LIFO else "enqueue"
     values: list[State]
     if isinstance(operations, RecordedOperations):
-        recording, table = operations.recording, operations.recording.table
-        role, codes = make_array(len(operations)), make_array(len(operations))
+        recording = operations.recording
+        table = operations.recording.table
+        role = make_array(len(operations))
+        codes = make_array(len(operations))
         add_code = recording.names.get(add_name, -1)
         encode_recording(operations.calls, operations.ends, recording.code, recording.value, add_code, role, codes)
         if discipline != PRIORITY and not table.pairs and PLAIN.issuperset(map(type, table.interned)):  # one code each
@@ -99,7 +101,8 @@ def decide(history: History, model: Model, meter: Meter) -> Decision | None:
 
     A rejection is usually narrowed to the shortest failing prefix. The answer may be OUT_OF_BUDGET.
     """
-    size, events = WORDS_PER_OPERATION * WORD_BYTES * len(history), len(history.columns.events)
+    size = WORDS_PER_OPERATION * WORD_BYTES * len(history)
+    events = len(history.columns.events)
     try:
         if not meter.spend(len(history), size):
             raise BudgetExceededError
@@ -122,10 +125,13 @@ def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callabl
     In that case, or if the budget runs out, returns `decision`. `prefix(n)` creates a sweeper of the first n events.
     """
     events = history.columns.events
-    low, high, stride = 0, events.index(~decision.blocked) + 1 if decision.core else len(events), 1
+    low = 0
+    high = events.index(~decision.blocked) + 1 if decision.core else len(events)
+    stride = 1
     try:
         while low + 1 < high:
-            middle, stride = max(high - stride, (low + high) // 2), 8 * stride
+            middle = max(high - stride, (low + high) // 2)
+            stride = 8 * stride
             low, high = (low, middle) if prefix(middle).is_rejected() else (middle, high)
         first = prefix(high).decide()
     except BudgetExceededError:
@@ -137,7 +143,9 @@ class _PrefixSweeper:
     """Sweeps over the first `end` events. Construction and the sweeps may raise BudgetExceededError."""
 
     def __init__(self, history: History, rows: QueueRows, end: int, meter: Meter) -> None:
-        self._operations, self._end, self._meter = history.operations, end, meter
+        self._operations = history.operations
+        self._end = end
+        self._meter = meter
         self._rows, self._discipline, new_array = rows, rows.discipline, self._create_array
         self._scalars = make_array(k.SCALAR_COUNT)
         self._arrays = k.Sweep(
@@ -161,7 +169,8 @@ class _PrefixSweeper:
         for attempt in range(MAX_SWEEPS):
             if self._sweep() == k.NONE:
                 return None if scalars[k.HAS_REPEATS] else self._build_witness()
-            rival, event = scalars[k.RIVAL], scalars[k.RIVAL_AT]
+            rival = scalars[k.RIVAL]
+            event = scalars[k.RIVAL_AT]
             is_certain = rival == k.NONE or self._discipline in (k.FIFO, k.UNORDERED)
             if attempt == 0 and (is_certain or self.is_rejected()):
                 return self._reject_stuck_removal()
@@ -180,7 +189,8 @@ class _PrefixSweeper:
 
     def _run_kernel(self, kernel: Callable[..., int], end: int, *more: object) -> int:
         """Run a kernel over the events up to `end`, and return the removal that got stuck, or NONE."""
-        self._scalars[k.STUCK], event = k.NONE, 0
+        self._scalars[k.STUCK] = k.NONE
+        event = 0
         while event < end and self._scalars[k.STUCK] == k.NONE:
             if not self._meter.read_clock():
                 raise BudgetExceededError
@@ -193,7 +203,9 @@ class _PrefixSweeper:
         `on_credit` makes a failure certain, but builds no witness. Without `leftovers`, elements that no removal
         returned are ignored.
         """
-        scalars, count, new_array = self._scalars, len(self._operations), self._create_array
+        scalars = self._scalars
+        count = len(self._operations)
+        new_array = self._create_array
         self._arrays.previous, self._arrays.owed = new_array(k.NONE), new_array()
         self._arrays.previous[count] = scalars[k.TOP] = count
         scalars[k.ON_CREDIT], scalars[k.NO_LEFTOVERS] = on_credit, not leftovers
@@ -211,13 +223,15 @@ class _PrefixSweeper:
         order = self._create_array()
         order = order[k.write_order(self._arrays, order) :]
         if self._discipline == k.FIFO:
-            as_swept, order = order, make_array(len(order))
+            as_swept = order
+            order = make_array(len(order))
             queue_kernel.reorder_fifo_adds(self._arrays, self._departed, as_swept, self._create_array(), order)
         return Decision(Answer.LINEARIZABLE, QUEUE_ENGINE, order=order, rows=self._rows)
 
     def _reject_surplus_removal(self, removal: int) -> Decision:
         """Return the decision for a removal of a value that had not been added often enough."""
-        sweep, collected = self._arrays, self._create_array()
+        sweep = self._arrays
+        collected = self._create_array()
         self._run_kernel(k.collect_operations_on_value, sweep.ret[removal] + 1, sweep.value[removal], collected)
         core = self._read_list(collected)
         others = [self._operations[index] for index in core if sweep.role[index] == k.REMOVE and index != removal]
@@ -240,7 +254,10 @@ class _PrefixSweeper:
         The core also has the removal, and the adds and removals that the proof needs. Leftovers count as blockers only
         if `leftovers`.
         """
-        sweep, scalars, chosen, passed = self._arrays, self._scalars, self._create_array(), self._create_array()
+        sweep = self._arrays
+        scalars = self._scalars
+        chosen = self._create_array()
+        passed = self._create_array()
         deadline = sweep.ret[stuck]
         scalars[k.NO_LEFTOVERS], scalars[k.COVERED_UNTIL], scalars[k.BEST_UNTIL] = not leftovers, scalars[k.SINCE], 0
         self._run_kernel(k.choose_blockers, deadline, stuck, chosen, passed)

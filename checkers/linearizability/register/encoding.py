@@ -63,10 +63,14 @@ def encode_operations(operations: Sequence[Operation], initial: State) -> Regist
 def _encode_recording(operations: RecordedOperations, initial: State) -> RegisterRows:
     """Return the columns for a columnar history, reusing the codes of its value table."""
     (examples, shape), recording = operations.shapes, operations.recording
-    table, call, ret = recording.table, array("q", operations.calls), array("q", operations.ends)
-    role, start = gather(array("q", map(_classify_operation, examples)), shape), table.code(initial)
+    table = recording.table
+    call = array("q", operations.calls)
+    ret = array("q", operations.ends)
+    role = gather(array("q", map(_classify_operation, examples)), shape)
+    start = table.code(initial)
     value_events = map_columns(lambda call, end, role: call + (end - call) * (role == READ), call, ret, role)
-    old, new = array("q", [start]) * len(role), gather(recording.value, value_events)
+    old = array("q", [start]) * len(role)
+    new = gather(recording.value, value_events)
     for index in interruptible(select_indexes([op.f == "cas" for op in examples], shape)):
         old[index], new[index] = table.parts(new[index]) or map(table.code, cas_argument(operations[index]))
         if role[index] == FAILED_CAS and recording.actual:
@@ -74,11 +78,9 @@ def _encode_recording(operations: RecordedOperations, initial: State) -> Registe
     for index in select_indexes([not op.returned for op in examples], shape):
         ret[index] = NEVER
     if canonicalize := _build_canonicalizer(table):
-        old, new, start = (
-            array("q", map(canonicalize, interruptible(old))),
-            array("q", map(canonicalize, interruptible(new))),
-            canonicalize(start),
-        )
+        old = array("q", map(canonicalize, interruptible(old)))
+        new = array("q", map(canonicalize, interruptible(new)))
+        start = canonicalize(start)
     return RegisterRows(role, old, new, call, ret, start)
 
 

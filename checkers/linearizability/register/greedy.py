@@ -18,7 +18,8 @@ MIN_CONCURRENCY = 40  # pending operations
 
 def is_highly_concurrent(history: History) -> bool:
     """Return whether MIN_CONCURRENCY operations are ever pending at once, not counting indeterminate ones."""
-    events, count = history.columns.events, 0
+    events = history.columns.events
+    count = 0
     returns = set(events)
     return any((count := count + (-1 if code < 0 else ~code in returns)) >= MIN_CONCURRENCY for code in events)
 
@@ -27,8 +28,12 @@ class GreedyLinearizer:
     """The pending operations that are not linearized yet, and the current value of the register."""
 
     def __init__(self, model: Model, meter: Meter) -> None:
-        self._model, self._meter, self._state = model, meter, model.initial
-        self._reads, self._cas, self._writes = list[Operation](), list[Operation](), list[Operation]()
+        self._model = model
+        self._meter = meter
+        self._state = model.initial
+        self._reads = list[Operation]()
+        self._cas = list[Operation]()
+        self._writes = list[Operation]()
         self._linearized: dict[int, Operation] = {}
 
     def linearize(self, history: History) -> Sequence[Operation] | None:
@@ -57,8 +62,10 @@ class GreedyLinearizer:
     def _apply_update(self, update: Operation) -> None:
         """Linearize a write or a cas, and then the reads that it makes legal."""
         (self._writes if update.f == "write" else self._cas).remove(update)
-        self._state, self._linearized[update.call_rank] = self._step(self._state, update), update
-        waiting, self._reads = self._reads, []
+        self._state = self._step(self._state, update)
+        self._linearized[update.call_rank] = update
+        waiting = self._reads
+        self._reads = []
         for read in waiting:
             self._add_pending(read)
 
@@ -75,7 +82,8 @@ class GreedyLinearizer:
 
         Returns `returning` itself if it is legal in `start`, and None if there is no such sequence.
         """
-        first, reached = {start: returning}, [start]
+        first = {start: returning}
+        reached = [start]
         for state in reached:
             if self._step(state, returning) is not ILLEGAL:
                 return first[state]

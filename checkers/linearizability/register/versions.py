@@ -100,9 +100,12 @@ def _order_by_version(
     keys = map_columns(
         lambda version, role: 2 * version - (role == WRITE) - (role == CAS), versions, gather(role, returned)
     )
-    indeterminate, order, last = _list_indeterminate_updates(rows, returned), array("q"), -1
+    indeterminate = _list_indeterminate_updates(rows, returned)
+    order = array("q")
+    last = -1
     for index in interruptible(gather(returned, sort_indexes(range(len(keys)), keys))):
-        before, is_update = _value_before(rows, index), role[index] in (WRITE, CAS)
+        before = _value_before(rows, index)
+        is_update = role[index] in (WRITE, CAS)
         while (gap := version[index] - is_update - current) > 0:
             legal = (
                 candidate
@@ -115,14 +118,17 @@ def _order_by_version(
                 return None, ()
             indeterminate.remove(missing)
             order.append(missing)
-            current, value, last = current + 1, new[missing], max(last, missing)
+            current = current + 1
+            value = new[missing]
+            last = max(last, missing)
         last = max(last, index)  # indexes are in call order
         if gap or ret[index] < call[last] or before not in (None, value):
             return None, sorted({*order[-1:], last, index})
         if role[index] in (FAILED_CAS, BLIND_FAILED_CAS) and old[index] == value:
             return None, ()
         if is_update:
-            current, value = current + 1, new[index]
+            current = current + 1
+            value = new[index]
         order.append(index)
     return order, ()
 

@@ -88,8 +88,10 @@ def build_columns(
         kind, old, new, call, ret = (gather(column, indexes) for column in (kind, old, new, call, ret))
     if not values:  # without a cas, nothing reads the old values, and the new ones stand in for them
         numbers, distinct = renumber(as_words([start]) + (new + old if k.CAS in kind else new))
-        start, values = numbers[0], len(distinct)
-        new, old = numbers[1 : len(new) + 1], numbers[len(numbers) - len(old) :]
+        start = numbers[0]
+        values = len(distinct)
+        new = numbers[1 : len(new) + 1]
+        old = numbers[len(numbers) - len(old) :]
     return RegisterColumns(kind, old, new, call, ret, start, values), indexes
 
 
@@ -115,7 +117,8 @@ def decide(operations: Sequence[Operation], model: Model) -> Decision | None:
         return Decision(
             Answer.NOT_LINEARIZABLE, NAME, core=[columns], sentence=FAILED_ON_EXPECTED_VALUE, blocked=columns
         )
-    answer, indexes = check_zones(columns[0]), columns[1]
+    answer = check_zones(columns[0])
+    indexes = columns[1]
     if not answer.applies:
         return None
     if answer.witness is not None:
@@ -144,19 +147,24 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
     count = len(kind)
 
     check_deadline(count)
-    producer, consumer = make_array(values, k.NONE), make_array(values, k.NONE)
-    needed, culprits = make_array(values), make_array(4, k.NONE)
+    producer = make_array(values, k.NONE)
+    consumer = make_array(values, k.NONE)
+    needed = make_array(values)
+    culprits = make_array(4, k.NONE)
     status = k.link_values(kind, old, new, ret, initial, producer, consumer, needed, make_array(values + 1), culprits)
     if status == k.NOT_UNIQUE:
         return RegisterAnswer(applies=False)
     observer = needed[:]
     if status != k.OK:
         return _build_core(columns, producer, observer, status, culprits)
-    first, last = make_array(values, k.NONE), make_array(values, k.NONE)
+    first = make_array(values, k.NONE)
+    last = make_array(values, k.NONE)
     k.find_extreme_readers(kind, new, call, ret, first, last)
 
     check_deadline(count)
-    start, low, high = make_array(count + 1), make_array(count + 1), make_array(count + 1)
+    start = make_array(count + 1)
+    low = make_array(count + 1)
+    high = make_array(count + 1)
     chains = k.build_chains(
         kind, new, call, ret, initial, producer, consumer, needed, first, last, start, low, high, culprits
     )
@@ -164,12 +172,14 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
         return _build_core(columns, producer, observer, ~chains, culprits)
 
     check_deadline(count)
-    earliest, latest = make_array(chains), make_array(chains)
+    earliest = make_array(chains)
+    latest = make_array(chains)
     k.compute_zones(chains, call, ret, low, high, earliest, latest)
     forwards = sort_indexes(indexes_where(lt, earliest, latest), earliest)
     backwards = sort_indexes(indexes_where(ge, earliest, latest), latest)
     status = k.check_forward_zones(forwards, earliest, latest, culprits)
-    major, minor = make_array(chains), make_array(chains)
+    major = make_array(chains)
+    minor = make_array(chains)
     if status == k.OK:
         status = k.check_backward_zones(backwards, forwards, earliest, latest, major, minor, culprits)
     if status != k.OK:
@@ -178,7 +188,9 @@ def check_zones(columns: RegisterColumns) -> RegisterAnswer:
         return _build_core(columns, producer, observer, status, ends)
 
     check_deadline(count)
-    offset, grouped, witness = make_array(values + 1), make_array(count), make_array(count)
+    offset = make_array(values + 1)
+    grouped = make_array(count)
+    witness = make_array(count)
     k.group_reads(kind, new, offset, grouped)
     order = sort_indexes(sort_indexes(range(chains), minor), major)
     check_deadline(count)
@@ -202,7 +214,8 @@ def _build_core(
     waiting = list(core)
     while waiting:
         operation = waiting.pop()
-        kind, dependencies = columns.kind[operation], []
+        kind = columns.kind[operation]
+        dependencies = []
         if kind != k.WRITE:
             observed = columns.new[operation] if kind == k.READ else columns.old[operation]
             dependencies.append(producer[observed])
@@ -227,7 +240,8 @@ def _find_cas_cycle(columns: RegisterColumns, producer: Words, operation: int) -
 
 def _explain(status: int, culprits: Sequence[Operation], initial: State) -> str:
     """Return the clause that says how the culprits contradict each other, with their values."""
-    first, values = culprits[0], [format_value(value_after(op)) for op in culprits]
+    first = culprits[0]
+    values = [format_value(value_after(op)) for op in culprits]
     observed = format_value(cas_argument(first)[0]) if first.f == "cas" and first.status != "fail" else values[0]
     if status == k.NEVER_WRITTEN:
         return NEVER_WRITTEN_PREFIX + observed
@@ -245,9 +259,11 @@ def _explain(status: int, culprits: Sequence[Operation], initial: State) -> str:
     begin, end, other_begin, other_end = [f"the register began with {start}", *clauses][-4:]
     values = [start, *values][-4:]
     if culprits[-1].call_rank == culprits[-2].call_rank:
-        order, chains = f"{end} after {other_end}, which came after {begin}", [values[:2]]
+        order = f"{end} after {other_end}, which came after {begin}"
+        chains = [values[:2]]
     else:
-        order, chains = f"{end} after {other_begin}, and {other_end} after {begin}", [values[:2], values[2:]]
+        order = f"{end} after {other_begin}, and {other_end} after {begin}"
+        chains = [values[:2], values[2:]]
     why = " and ".join(
         f"{one} was there only once" if one == other else f"cas leaves no room for a write between {one} and {other}"
         for one, other in chains

@@ -33,7 +33,9 @@ class DepthFirstSearch:
 
     def __init__(self, history: History, model: Model, vectors: VectorStates | None = None) -> None:
         columns = history.columns
-        self.model, self._kinds, self._vectors = model, columns.kinds, vectors
+        self.model = model
+        self._kinds = columns.kinds
+        self._vectors = vectors
         self._scalars = make_array(k.REGISTERS)
         self._arrays = k.DfsArrays(
             self._scalars,
@@ -52,13 +54,16 @@ class DepthFirstSearch:
         self._states: list[State] = [model.initial]
         self._numbers: dict[object, int] = {exact_key(model.initial): 0}
         self._transitions: dict[tuple[int, int], int] = {}
-        self.bytes, self.max_bytes = WORDS_PER_OPERATION * WORD_BYTES * len(history), MAX_BYTES
+        self.bytes = WORDS_PER_OPERATION * WORD_BYTES * len(history)
+        self.max_bytes = MAX_BYTES
         self.gave_up = False
         """Whether it ran out of memory."""
 
     def resume(self, steps: int, meter: Meter) -> Decision | None:
         """Continue for that many steps. Return the decision, or None if there is none yet or the search gave up."""
-        arrays, scalars, end = self._arrays, self._scalars, meter.steps + steps
+        arrays = self._arrays
+        scalars = self._scalars
+        end = meter.steps + steps
         while not scalars[k.ENDED]:
             if meter.steps >= end or meter.exhausted or not self._grow_pools():
                 return None

@@ -56,7 +56,8 @@ FRONTIER_FIRST_DATATYPES = ("register", "versioned-register", "mutex", "kv-unspl
 MIN_DFS_SLICE = 400  # steps
 DFS_MEMORY_SHARE = 0.25  # of the bytes left
 FINAL_STATUSES = (k.FINISHED, k.NO_SURVIVOR)  # a pass with one of these cannot be resumed
-MAX_STATES_COLLECTED, MAX_STATES_SORTED = 10_000, 5
+MAX_STATES_COLLECTED = 10_000
+MAX_STATES_SORTED = 5
 MAX_STATE_BYTES = 500_000  # of all states; printing more would outlast the time limit
 BYTES_PER_CELL = 128  # of the table, just after it has grown
 BYTES_PER_STATE = 200  # on top of the state itself
@@ -132,11 +133,9 @@ class FrontierSearch:
 
     def _run_passes(self, meter: Meter) -> Answer:
         """Alternate passes and prechecks until one of them gives the result of `answer`."""
-        key, turn, unsatisfiable_turn = (
-            self._current_key,
-            0,
-            0 if len(self.columns.events) >= EARLY_PRECHECK_MIN_EVENTS else RULES_TURN,
-        )
+        key = self._current_key
+        turn = 0
+        unsatisfiable_turn = 0 if len(self.columns.events) >= EARLY_PRECHECK_MIN_EVENTS else RULES_TURN
         if key in self._answers:
             return self._answers[key]
         if self._prefers_dfs and self._try_dfs_first(key, meter):
@@ -154,7 +153,8 @@ class FrontierSearch:
             if status == k.FINISHED:
                 return Answer.LINEARIZABLE
             if self._current_key != key:
-                key, turn = self._current_key, 0
+                key = self._current_key
+                turn = 0
             if not has_budget:
                 self._answers[key] = Answer.OUT_OF_BUDGET
             elif status == k.NO_SURVIVOR and not self.layout.scalars.was_trimmed:
@@ -197,7 +197,8 @@ class FrontierSearch:
         earned += self._cells // CELLS_PER_DFS_STEP + max(0, self._cells - MANY_CELLS) * DFS_STEPS_PER_CELL
         if earned - self._dfs_steps < MIN_DFS_SLICE:
             return 0
-        dfs_steps, self._dfs_steps = earned - self._dfs_steps, earned
+        dfs_steps = earned - self._dfs_steps
+        self._dfs_steps = earned
         return dfs_steps
 
     def _try_dfs(self, dfs_steps: int, meter: Meter) -> bool:
@@ -215,7 +216,8 @@ class FrontierSearch:
                 )
         decision = self._dfs.resume(dfs_steps, meter)
         meter.bytes += self._dfs.bytes - self._dfs_bytes
-        self._dfs_bytes, self._outside_decision = self._dfs.bytes, decision
+        self._dfs_bytes = self._dfs.bytes
+        self._outside_decision = decision
         if decision is not None or self._dfs.gave_up:
             meter.bytes -= self._dfs_bytes
             self._create_dfs = self._dfs = None
@@ -272,9 +274,12 @@ class FrontierSearch:
         layout = self.layout
         meter.bytes += layout.bytes + layout.state_bytes
         first = steps = layout.scalars.steps
-        has_budget, compute_transition = True, partial(self._compute_transition, meter)
+        has_budget = True
+        compute_transition = partial(self._compute_transition, meter)
         while has_budget:
-            before, left, key = steps, meter.steps_left, self._current_key
+            before = steps
+            left = meter.steps_left
+            key = self._current_key
             status = layout.run(
                 min(STEPS_BETWEEN_PAUSES, STEPS_BETWEEN_PAUSES if left is None else left), compute_transition
             )
@@ -329,7 +334,8 @@ class FrontierSearch:
         assert isinstance(source, StateTable), "only a table lacks transitions"
         if source.is_full or not meter.read_clock():
             return UNKNOWN_STATE
-        states, size = len(source.states), BYTES_PER_CELL
+        states = len(source.states)
+        size = BYTES_PER_CELL
         after = source.step(kind, state)
         if after == states:
             size += BYTES_PER_STATE + estimate_size(source.states[after])
@@ -339,7 +345,8 @@ class FrontierSearch:
 
     def _collect_states(self, limit: int | None) -> tuple[State, ...]:
         """Return the states at the current return, the first `limit` sorted by `repr`; () if they are too large."""
-        states, size = {}, 0
+        states = {}
+        size = 0
         for number in self.layout.current_states(MAX_STATES_COLLECTED):
             states[number] = self.states_source.state(number)
             if (size := size + estimate_size(states[number])) > MAX_STATE_BYTES:

@@ -84,7 +84,8 @@ def _encode_register(initial: State, kinds: Sequence[Operation], number: Interne
         saw = () if op.actual is UNSET else (EQUAL, 0, ALL_BITS, number[op.actual])
         return UNEQUAL, 0, ALL_BITS, number[old], *saw
 
-    programs, values = [*map(compile_operation, interruptible(kinds))], [*number]
+    programs = [*map(compile_operation, interruptible(kinds))]
+    values = [*number]
     return Encoding([0], programs, lambda vector: values[vector[0]])
 
 
@@ -118,7 +119,8 @@ def _encode_revision_register(initial: tuple[State, int], kinds: Sequence[Operat
     is_replaced = initial[1] != NO_VERSION  # the step still has the initial value that it was made with
     if is_replaced or any(abs(op.version or 0) >> BITS for op in kinds):
         return None
-    start, plain = initial[0], _encode_register(initial[0], kinds)
+    start = initial[0]
+    plain = _encode_register(initial[0], kinds)
 
     def compile_operation(op: Operation, value_program: Program) -> Program:
         if is_update(op) and value_after(op) == start:
@@ -160,10 +162,12 @@ def _encode_fenced_lock(initial: tuple[State, State, int], kinds: Sequence[Opera
     number = Interner({None: 0})
     known = {(token, number[op.value]) for op in interruptible(kinds) if (token := reported_token(op)) is not None}
     grants = sorted(known if newest is None else {*known, (newest, 0)})
-    tokens, position = [None, *(token for token, _ in grants)], {g: -rank * n for n, g in enumerate(grants, 1)}
+    tokens = [None, *(token for token, _ in grants)]
+    position = {g: -rank * n for n, g in enumerate(grants, 1)}
 
     def compile_operation(op: Operation) -> Program:
-        owner, token = number[owner_of(op)], reported_token(op)
+        owner = number[owner_of(op)]
+        token = reported_token(op)
         if op.f == "release":
             return EQUAL, 0, ALL_BITS, owner, UNEQUAL, 1, count, 0, ADD, 1, ALL_BITS, -1
         if token is None:
@@ -179,13 +183,16 @@ def _encode_fenced_lock(initial: tuple[State, State, int], kinds: Sequence[Opera
         owner, word = vector
         return owners[owner] if word & count else None, tokens[word // -rank], 0 if word & unknown else word & count
 
-    programs, owners = [*map(compile_operation, interruptible(kinds))], [*number]
+    programs = [*map(compile_operation, interruptible(kinds))]
+    owners = [*number]
     return Encoding([0, 0 if newest is None else position[newest, 0]], programs, decode)
 
 
 def _encode_multi_register(initial: frozenset[tuple[State, State]], kinds: Sequence[Operation]) -> Encoding:
     """Encode several registers, with a word for each that is used."""
-    position, number, first = Interner(), Interner({None: 0}), dict(initial)
+    position = Interner()
+    number = Interner({None: 0})
+    first = dict(initial)
 
     def compile_operation(op: Operation) -> Program:
         code: list[int] = []
@@ -198,7 +205,8 @@ def _encode_multi_register(initial: frozenset[tuple[State, State]], kinds: Seque
         return frozenset((name, values[word]) for name, word in zip(position, vector, strict=True) if word)
 
     programs = [*map(compile_operation, interruptible(kinds))]
-    start, values = [number[first.get(name)] for name in position], [*number]
+    start = [number[first.get(name)] for name in position]
+    values = [*number]
     return Encoding(start, programs, decode)
 
 
@@ -212,7 +220,10 @@ def _encode_key_value_store(initial: State, start: str | None, kinds: Sequence[O
     is_wide = len({op.key for op in kinds}) > MAX_VECTOR_WORDS
     if initial or is_wide or start is None or not {str}.issuperset(map(type, strings)):
         return None
-    position, number, table, size = Interner(), Interner({start: 0}), {}, 0
+    position = Interner()
+    number = Interner({start: 0})
+    table = {}
+    size = 0
     ending = Interner()  # numbers each (key, appended string), which forms the high bits of a table key
     for key, before, appended, after in visible_appends(start, kinds):
         table[(ending[key, appended] << BITS // 2) + number[before]] = number[after]
@@ -233,10 +244,8 @@ def _encode_key_value_store(initial: State, start: str | None, kinds: Sequence[O
     def decode(vector: list[int]) -> State:
         return frozenset((key, string_of[word]) for key, word in zip(position, vector, strict=True) if word)
 
-    programs, string_of = (
-        [*map(compile_operation, interruptible(kinds), strings)],
-        {ABSENT: UNSEEN, **dict(enumerate(number))},
-    )
+    programs = [*map(compile_operation, interruptible(kinds), strings)]
+    string_of = {ABSENT: UNSEEN, **dict(enumerate(number))}
     return Encoding([0] * len(position), programs, decode, table)
 
 
@@ -293,7 +302,8 @@ def _encode_queue(
     """
     held = [*initial, *(op.value for op in kinds if op.f in INSERTIONS)]
     values = [*dict.fromkeys([None, *(sorted(held, key=priority_key) if add_opcode == INSERT else held)])]
-    number, direction = Interner(zip(values, range(len(values)), strict=True)), -1 if add_opcode == INSERT else 1
+    number = Interner(zip(values, range(len(values)), strict=True))
+    direction = -1 if add_opcode == INSERT else 1
 
     def compile_operation(op: Operation) -> Program:
         if op.f in INSERTIONS:
@@ -314,11 +324,14 @@ def _encode_unordered_queue(initial: tuple[Bag, int], kinds: Sequence[Operation]
     The totals are the indeterminate dequeues of the current run (see `models.queue._unordered_step`), and
     the elements that remain after them. Returns None above MAX_VECTOR_WORDS values.
     """
-    leaving, staying, counts = 0, 1, Counter(value for value, _ in initial[0])
+    leaving = 0
+    staying = 1
+    counts = Counter(value for value, _ in initial[0])
     values = dict.fromkeys([*counts, *(require_not_null(op.value) for op in kinds if op.f in INSERTIONS)])
     if len(values) > MAX_VECTOR_WORDS:
         return None
-    position, at_rest = {value: position for position, value in enumerate(values, 2)}, (EQUAL, leaving, ALL_BITS, 0)
+    position = {value: position for position, value in enumerate(values, 2)}
+    at_rest = (EQUAL, leaving, ALL_BITS, 0)
 
     def compile_operation(op: Operation) -> Program:
         if op.f in INSERTIONS:

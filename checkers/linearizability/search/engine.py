@@ -54,7 +54,8 @@ def try_create_search(history: History, model: Model, meter: Meter, precheck: Pr
 
 def _create_search(history: History, model: Model, meter: Meter, precheck: Precheck | None) -> FrontierSearch:
     """Return a search of the whole history, with the fastest representation of states. Raises MemoryBudgetError."""
-    columns, max_bytes = history.columns, meter.bytes_left
+    columns = history.columns
+    max_bytes = meter.bytes_left
     require_memory(BYTES_PER_KIND * len(columns.kinds), max_bytes)
     # In plain Python, looking a transition up in a table is faster than executing its bytecode.
     vectors = VectorStates.for_history(columns, model) if is_compiled("search") else None

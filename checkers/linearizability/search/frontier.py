@@ -23,7 +23,8 @@ from splitbrain.checkers.linearizability.search.table import StateTable
 from splitbrain.checkers.linearizability.search.vectors import VectorStates
 
 States = StateTable | StringStates | VectorStates
-INITIAL_CAPACITY, MIN_CAPACITY = 256, 4
+INITIAL_CAPACITY = 256
+MIN_CAPACITY = 4
 MAX_INITIAL_WORDS = 1 << 16  # for configurations, which are long if many kinds of operations are indeterminate
 BYTES_PER_KIND = 250  # in the state table
 
@@ -49,14 +50,18 @@ class Layout:
     def __init__(self, columns: Columns, source: States, keys: int, max_bytes: int | None) -> None:
         """Allocate the arrays and load the history. Raises MemoryBudgetError."""
         self.states_source = source
-        count, events = len(columns.key), len(columns.events)
+        count = len(columns.key)
+        events = len(columns.events)
         if isinstance(source, StringStates):
-            kind, kinds = source.kind, count
+            kind = source.kind
+            kinds = count
         else:
-            kind, kinds = columns.kind, len(columns.kinds)
+            kind = columns.kind
+            kinds = len(columns.kinds)
         self.state_bytes = BYTES_PER_KIND * kinds
         if isinstance(source, StateTable):
-            kind, kinds = gather(source.register_kinds(columns), kind), len(source.kinds)
+            kind = gather(source.register_kinds(columns), kind)
+            kinds = len(source.kinds)
         classes = min(2 * count - events, kinds)  # operations without a return are indeterminate
         capacity = INITIAL_CAPACITY
         while capacity > MIN_CAPACITY and capacity * (CONFIGURATION_WORDS + classes) > MAX_INITIAL_WORDS:
@@ -100,7 +105,8 @@ class Layout:
 
     def run(self, max_steps: int, compute_transition: Callable[[int, int], int]) -> int:
         """Run for about that many steps at most, and return why the search stopped."""
-        source, search = self.states_source, self._search
+        source = self.states_source
+        search = self._search
         self.scalars.step_limit = self.scalars.steps + max_steps
         if source.words is not self._bound[0] or source.trie is not self._bound[1]:  # one of them has grown
             self._bound = search.table, search.trie = source.words, source.trie
@@ -124,13 +130,16 @@ class Layout:
 
     def grow(self) -> None:
         """Add slots for all pending operations, or double the capacity. The current return is processed again."""
-        scalars, sizes = self.scalars, self._grown_sizes
+        scalars = self.scalars
+        sizes = self._grown_sizes
         del self._search  # an array cannot grow while there is a view of it
         try:
             _enlarge_arrays(self._arrays, sizes)
         finally:
             self._search = self._bind_arrays()
-        self._sizes, scalars.slots, scalars.capacity = sizes, sizes.slots, sizes.capacity
+        self._sizes = sizes
+        scalars.slots = sizes.slots
+        scalars.capacity = sizes.capacity
         scalars.configuration_count = scalars.first_new
         scalars.returning = 0
 

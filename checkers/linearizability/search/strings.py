@@ -52,7 +52,8 @@ class StringStates:
         """Return the string of a node, or UNSEEN."""
         if node == UNSEEN_NODE:
             return UNSEEN
-        byte, parent = memoryview(self.trie.byte), memoryview(self.trie.parent)
+        byte = memoryview(self.trie.byte)
+        parent = memoryview(self.trie.parent)
         reversed_bytes = bytearray()
         while node != ROOT:
             reversed_bytes.append(byte[node])

@@ -61,7 +61,11 @@ class StateTable:
             self._add_kinds(history.columns.kinds)
 
     # Only the other representations of states need these.
-    initial_string, trie, rows, shape_flags, blob = (0, 0), allocate_trie(0), make_array(0), make_array(0), b""
+    initial_string = (0, 0)
+    trie = allocate_trie(0)
+    rows = make_array(0)
+    shape_flags = make_array(0)
+    blob = b""
 
     @property
     def is_full(self) -> bool:
@@ -82,7 +86,8 @@ class StateTable:
         if self._history is not None:
             return range(len(self.kinds))
         if columns.names is not self._last_registered[0]:  # parts of one history ask repeatedly
-            known, first = self._kind_number, len(self._kind_number)
+            known = self._kind_number
+            first = len(self._kind_number)
             numbers = [*map(known.get, columns.names)]
             if None in numbers:
                 pairs = zip(columns.names, columns.kinds, strict=True)

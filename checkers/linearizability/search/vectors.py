@@ -20,24 +20,31 @@ from splitbrain.checkers.models import Model, ModelError, State
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.search.encoders import Encoding
 
-MIN_WORDS, COPY_CHUNK_WORDS = 1 << 11, 1 << 18
+MIN_WORDS = 1 << 11
+COPY_CHUNK_WORDS = 1 << 18
 
 
 class VectorStates:
     """The bytecode for the operations of one history, in `rows`, and the states that it has reached."""
 
     # Only `StringStates` needs these.
-    initial_string, trie, shape_flags, blob = (0, 0), allocate_trie(0), make_array(0), b""
+    initial_string = (0, 0)
+    trie = allocate_trie(0)
+    shape_flags = make_array(0)
+    blob = b""
 
     def __init__(self, model: Model, encoding: "Encoding", kinds: Sequence[Operation], flags: Sequence[int]) -> None:
-        self.model, self.encoding = model, encoding
+        self.model = model
+        self.encoding = encoding
         relevant = iter(encoding.programs)
         programs = [() if kind_flag == IRRELEVANT else next(relevant) for kind_flag in flags]
         offsets = accumulate(map(len, programs), initial=len(programs) + 1)
-        keys, footprint_numbers = sorted(encoding.table), Interner()
+        keys = sorted(encoding.table)
+        footprint_numbers = Interner()
         table = len(keys), *keys, *map(encoding.table.__getitem__, keys)
         self.rows = as_words([*offsets, *chain.from_iterable(interruptible(programs)), *table])
-        self.flags, self.footprints = as_words(flags), make_array(len(flags))
+        self.flags = as_words(flags)
+        self.footprints = make_array(len(flags))
         if model.footprint:
             self.footprints = as_words([footprint_numbers[model.footprint(kind)] for kind in interruptible(kinds)])
         self.pool = VectorPool(encoding.initial)
@@ -97,7 +104,8 @@ class VectorPool:
 
     def _resize(self, size: int) -> None:
         """Rehash all vectors into a new array of that size, checking the time budget between chunks."""
-        larger, vector = make_array(size), FIRST
+        larger = make_array(size)
+        vector = FIRST
         while (vector := vector_set.rehash_vectors(self.words, larger, vector, COPY_CHUNK_WORDS)) < self.words[DRAFT]:
             check_deadline(COPY_CHUNK_WORDS)
         self.words = larger

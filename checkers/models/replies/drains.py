@@ -87,7 +87,8 @@ def _drain_id(op: Operation) -> object:
 
 def question_drain_order(history: History, model: Model, witness: Iterable[Operation]) -> str:
     """Return a question about the first drain whose dequeues the witness reorders, or "" if there is none."""
-    operations, has_order = history.operations, "unordered-queue" not in (model.name, model.datatype)
+    operations = history.operations
+    has_order = "unordered-queue" not in (model.name, model.datatype)
     if isinstance(operations, LazyOperations) or DRAIN not in map(attrgetter("recorded_as"), operations):
         return ""
     if (dequeue := next(_find_reordered_dequeues(witness, has_order), None)) is None:

@@ -212,7 +212,10 @@ def _may_need_normalizing(operations: Sequence[Operation], model: Model, drops_t
             return True
         return Boolean in map(type, map(attrgetter("result"), operations))
     recording = operations.recording
-    code, value, names, table = recording.code, recording.value, recording.names, recording.table
+    code = recording.code
+    value = recording.value
+    names = recording.names
+    table = recording.table
     unusual = [*filter(table.has, (FALSE, TRUE) if drops_true else (FALSE,))]
     conditional = [*unusual, 0, *([None] if table.has(TRUE) else [])]
     suspects = {

@@ -57,7 +57,8 @@ class ReplySurvey:
     """The value types that occur in a history, independent of the initial state. Scans the history lazily."""
 
     def __init__(self, history: History, model: Model) -> None:
-        self._history, self.schema = history, hooks_of(model).schema
+        self._history = history
+        self.schema = hooks_of(model).schema
         self._written_types: set[str] = set()
         self._surveyed = 0  # the number of operations scanned for written types
 
@@ -107,7 +108,8 @@ class ReplyTypes:
     """Finds the mistyped replies of operations, for a built-in model."""
 
     def __init__(self, survey: ReplySurvey, model: Model) -> None:
-        self._survey, self._model = survey, model
+        self._survey = survey
+        self._model = model
         self._initial = frozenset(_list_initial_values(model))
         self._initial_types = set(map(type_of, self._initial))
 
@@ -152,7 +154,8 @@ class ReplyTypes:
         """Return whether the system is to blame: other replies have the right type, and no client bug explains this
         one.
         """
-        evidence, schema = self._survey.evidence, self._survey.schema
+        evidence = self._survey.evidence
+        schema = self._survey.schema
         is_numeral = fullmatch(NUMERAL, _as_string(value)) is not None
         if schema.may_be_spelling(operation, is_numeral):
             return False

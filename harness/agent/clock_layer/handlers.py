@@ -25,7 +25,8 @@ _EXEC_CALLS = tuple(SystemCall(abi, number) for abi, numbers in _EXECVE_AND_EXEC
 _DUP = SystemCall(Abi.X86_64, DUP)
 _IO_URING_SETUP = SystemCall(Abi.X86_64, 425)
 _GETTIMEOFDAY, _TIME, _CLOCK_GETTIME = (SystemCall(Abi.X86_64, number) for number in (96, 201, 228))
-_TWO_LONGS, _LONG = struct.Struct("=qq"), struct.Struct("=q")
+_TWO_LONGS = struct.Struct("=qq")
+_LONG = struct.Struct("=q")
 _UTC_TIMEZONE = struct.pack("=ii", 0, 0)
 _NS_PER_US = 1000
 
@@ -53,7 +54,8 @@ class ClockLayer:
     def note_launch(self) -> None:
         if self._startup is not None:
             self._startup.cancel()
-        self._was_read, self._startup_reads = self.was_read, math.inf
+        self._was_read = self.was_read
+        self._startup_reads = math.inf
         self._startup = threading.Timer(STARTUP_S, lambda: setattr(self, "_startup_reads", self.page.count_reads()))
         self._startup.daemon = True
         self._startup.start()
@@ -111,7 +113,8 @@ class ClockLayer:
             notification.continue_call()
 
     def _translate_deadline(self, notification: Notification) -> None:
-        form, generation = self._timed_calls.identify(notification), self.page.current
+        form = self._timed_calls.identify(notification)
+        generation = self.page.current
         deadline = read_deadline(notification, form, generation.skews)
         # A program without the stub has the true time, and was reported when it started.
         if deadline is None or self._installer.find_vdso(notification.thread) is None:

@@ -18,8 +18,14 @@ PAGE_SIZE = 4096
 MMAP = 9
 MAP_FIXED = 0x10
 
-REALTIME, MONOTONIC = 0, 1
-_MONOTONIC_RAW, _REALTIME_COARSE, _MONOTONIC_COARSE, _BOOTTIME, _REALTIME_ALARM, _BOOTTIME_ALARM = 4, 5, 6, 7, 8, 9
+REALTIME = 0
+MONOTONIC = 1
+_MONOTONIC_RAW = 4
+_REALTIME_COARSE = 5
+_MONOTONIC_COARSE = 6
+_BOOTTIME = 7
+_REALTIME_ALARM = 8
+_BOOTTIME_ALARM = 9
 _TAI = 11
 WALL_CLOCKS = (REALTIME, _REALTIME_COARSE, _REALTIME_ALARM, _TAI)
 MONOTONIC_CLOCKS = (MONOTONIC, _MONOTONIC_COARSE, _MONOTONIC_RAW, _BOOTTIME, _BOOTTIME_ALARM)
@@ -36,11 +42,15 @@ _MIN_WALL_NS = 86_400 * NS_PER_S
 """A day after the epoch, which is not negative in any time zone."""
 _MAX_WALL_NS = 2**63 - 30 * 365 * 86_400 * NS_PER_S
 """Thirty years before 64 bits of nanoseconds overflow. Linux does not let its own clock be set later either."""
-_MIN_RATE, _MAX_RATE = 1e-6, 1e6
+_MIN_RATE = 1e-6
+_MAX_RATE = 1e6
 
 # The constants and structures of stub.c.
-_CLOCK_COUNT, _SETTING_COUNT = 12, 8
-_WALL_CLOCK, _MONOTONIC_CLOCK, _SKEWED_MONOTONIC_CLOCK = 1, 2, 3
+_CLOCK_COUNT = 12
+_SETTING_COUNT = 8
+_WALL_CLOCK = 1
+_MONOTONIC_CLOCK = 2
+_SKEWED_MONOTONIC_CLOCK = 3
 _Pair = ctypes.c_int64 * 2
 
 
@@ -148,7 +158,8 @@ class SharedPage:
         return self._earlier_reads + recent
 
     def _publish(self, skews: dict[int, Skew]) -> None:
-        setting, number = _Setting(), self.current.number + 1
+        setting = _Setting()
+        number = self.current.number + 1
         for clock, skew in skews.items():
             setting.skews[clock][:] = skew
         oldest = self._page.settings[number % _SETTING_COUNT]
@@ -159,7 +170,8 @@ class SharedPage:
 
     def read_evidence(self) -> Evidence:
         """Return what the node has read since the clock was set."""
-        setting, skew = self._page.settings[self.current.number % _SETTING_COUNT], self.current.skews[REALTIME]
+        setting = self._page.settings[self.current.number % _SETTING_COUNT]
+        skew = self.current.skews[REALTIME]
         evidence = Evidence(wall_reads=0, monotonic_reads=0, off_ns=None, shown_ns=None, time_ns=None)
         for last, is_skewed in ((setting.last_true, False), (setting.last_skewed, True)):
             self._copy_reading(last, reading := _Pair())

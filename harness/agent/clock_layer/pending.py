@@ -132,7 +132,8 @@ def _repeat_wait(tracee: Tracee, record: _Record) -> None:
             return
         registers.rax = record.form.timeout_result  # the stub then sees that the clock was set
     else:
-        registers.orig_rax, registers.rax = record.form.number, -record.form.restart_error
+        registers.orig_rax = record.form.number
+        registers.rax = -record.form.restart_error
     tracee.set_registers(registers)
 
 
@@ -163,7 +164,8 @@ def _count_periods(true: Deadline, state: bytes, before_ns: int) -> int | None:
     Returns None if it is not counting down to that deadline, or to one of its repetitions.
     """
     interval_s, interval_ns, left_s, left_ns = _ITIMERSPEC.unpack(state)
-    interval_ns, left_ns = interval_s * NS_PER_S + interval_ns, left_s * NS_PER_S + left_ns
+    interval_ns = interval_s * NS_PER_S + interval_ns
+    left_ns = left_s * NS_PER_S + left_ns
     if not left_ns or interval_ns != true.interval_ns:
         return None
     periods: int = max(0, -((true.time_ns - before_ns - left_ns) // interval_ns)) if interval_ns else 0

@@ -24,20 +24,32 @@ from ..launcher.seccomp import Notification
 
 # The kernel's internal errors for an interrupted call. It is restarted, unless a signal handler runs. Then it fails
 # with EINTR: if the handler lacks SA_RESTART, never, or always.
-ERESTARTSYS, ERESTARTNOINTR, ERESTARTNOHAND = 512, 513, 514
+ERESTARTSYS = 512
+ERESTARTNOINTR = 513
+ERESTARTNOHAND = 514
 ARGUMENT_REGISTERS = ("rdi", "rsi", "rdx", "r10", "r8", "r9")
 
 _PTRACE = 101
-_PEEK, _POKE, _GET_REGISTERS, _SET_REGISTERS, _DETACH, _RUN_TO_SYSTEM_CALL = 2, 5, 12, 13, 17, 24
-_SEIZE, _INTERRUPT, _GET_SIGNAL_MASK, _SET_SIGNAL_MASK = 0x4206, 0x4207, 0x420A, 0x420B
+_PEEK = 2
+_POKE = 5
+_GET_REGISTERS = 12
+_SET_REGISTERS = 13
+_DETACH = 17
+_RUN_TO_SYSTEM_CALL = 24
+_SEIZE = 0x4206
+_INTERRUPT = 0x4207
+_GET_SIGNAL_MASK = 0x420A
+_SET_SIGNAL_MASK = 0x420B
 _OPTIONS = 0x1 | 0x10  # PTRACE_O_TRACESYSGOOD | PTRACE_O_TRACEEXEC
-_EVENT_EXEC, _EVENT_STOP = 4, 128
+_EVENT_EXEC = 4
+_EVENT_STOP = 128
 _SYSTEM_CALL_TRAP = signal.SIGTRAP | 0x80
 _TRACEES_OF_THIS_THREAD = 0x40000000 | 0x20000000  # __WALL | __WNOTHREAD
 _MAX_ERRNO = 4095
 _WORD = struct.Struct("=q")
 
-_PROCESS_VM_READV, _PROCESS_VM_WRITEV = 310, 311
+_PROCESS_VM_READV = 310
+_PROCESS_VM_WRITEV = 311
 _Region = ctypes.c_uint64 * 2
 
 
@@ -93,7 +105,8 @@ class Tracee:
             raise ProcessLookupError from None
         if not os.WIFSTOPPED(status):
             raise ProcessLookupError
-        number, event = os.WSTOPSIG(status), status >> 16
+        number = os.WSTOPSIG(status)
+        event = status >> 16
         if event == _EVENT_EXEC:
             self.last_stop = Stop.EXEC
         elif event == _EVENT_STOP:
@@ -101,12 +114,14 @@ class Tracee:
         elif number == _SYSTEM_CALL_TRAP:
             self.last_stop = Stop.SYSTEM_CALL
         else:
-            self.last_stop, self._signal = Stop.SIGNAL, number
+            self.last_stop = Stop.SIGNAL
+            self._signal = number
         return self.last_stop
 
     def resume(self) -> Stop:
         """Let the thread run until its next stop, at the latest at the start or the end of a system call."""
-        number, self._signal = self._signal, 0
+        number = self._signal
+        self._signal = 0
         self._request(_RUN_TO_SYSTEM_CALL, 0, number)
         return self.wait()
 
@@ -157,7 +172,8 @@ class Tracee:
     @contextmanager
     def signals_blocked(self) -> Iterator[None]:
         """Keep all signals pending that can be, so that no handler runs."""
-        mask, everything = ctypes.c_int64(), ctypes.c_int64(-1)
+        mask = ctypes.c_int64()
+        everything = ctypes.c_int64(-1)
         self._request(_GET_SIGNAL_MASK, ctypes.sizeof(mask), ctypes.byref(mask))
         self._request(_SET_SIGNAL_MASK, ctypes.sizeof(mask), ctypes.byref(everything))
         try:
@@ -185,7 +201,8 @@ class Tracee:
         """
         saved = self.get_registers()
         registers = Registers.from_buffer_copy(saved)
-        registers.rip, registers.rax = instruction, number
+        registers.rip = instruction
+        registers.rax = number
         for name, value in zip(ARGUMENT_REGISTERS, arguments, strict=False):
             setattr(registers, name, value)
         result: int = -ERESTARTSYS
@@ -285,6 +302,7 @@ def write_memory(thread: int, address: int, data: bytes) -> None:
 
 
 def _transfer(number: int, thread: int, address: int, buffer: ctypes.Array[ctypes.c_char]) -> None:
-    ours, theirs = _Region(ctypes.addressof(buffer), len(buffer)), _Region(address, len(buffer))
+    ours = _Region(ctypes.addressof(buffer), len(buffer))
+    theirs = _Region(address, len(buffer))
     if libc.system_call(number, thread, ours, 1, theirs, 1, 0) < len(buffer):
         raise OSError(errno.EFAULT, os.strerror(errno.EFAULT))

@@ -21,7 +21,8 @@ _SYMBOL_VALUE_OFFSET = 8
 _DYNAMIC_SYMBOLS = 11
 
 _ADDRESS = struct.Struct("=Q")
-_MOVE_TO_RAX, _JUMP_TO_RAX = b"\x48\xb8", b"\xff\xe0"
+_MOVE_TO_RAX = b"\x48\xb8"
+_JUMP_TO_RAX = b"\xff\xe0"
 _JUMP_SIZE = len(_MOVE_TO_RAX) + _ADDRESS.size + len(_JUMP_TO_RAX)
 
 

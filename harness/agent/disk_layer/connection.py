@@ -45,8 +45,12 @@ class Request:
     def copy(self) -> Request:
         """Return a request that stays as it is."""
         copy = Request(bytearray(IN_HEADER.size) + self.read_rest())
-        copy.length, copy.unique, copy.node_id = self.length, self.unique, self.node_id
-        copy.uid, copy.gid, copy.pid = self.uid, self.gid, self.pid
+        copy.length = self.length
+        copy.unique = self.unique
+        copy.node_id = self.node_id
+        copy.uid = self.uid
+        copy.gid = self.gid
+        copy.pid = self.pid
         return copy
 
     def unpack(self, layout: Struct) -> tuple[Any, ...]:
@@ -88,7 +92,8 @@ class Connection:
     def serve(self, handlers: Mapping[int, Handler], lock: AbstractContextManager[object]) -> None:
         """Handle requests, each with the lock held, for ever. Raises OSError once it is unmounted."""
         buffer = bytearray(_BUFFER_SIZE)
-        buffers, request = [buffer], Request(buffer)
+        buffers = [buffer]
+        request = Request(buffer)
         while True:
             try:
                 os.readv(self._device, buffers)

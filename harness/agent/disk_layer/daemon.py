@@ -57,7 +57,8 @@ class Daemon:
             raise
         self._connection.negotiate()
         self._lock = threading.Lock()
-        self._ids, self._faults = NodeIds(self._disk), Faults()
+        self._ids = NodeIds(self._disk)
+        self._faults = Faults()
         self._syncs = SyncHandler(self._disk, self._ids, self._faults, self._connection, self._lock)
         self._cache = PageCache(path, self._ids, self._connection)
         self.points = CrashPoints(Labeller(self._disk.root, self._ids), self._connection, self._lock)
@@ -66,7 +67,8 @@ class Daemon:
 
     def list_loops(self) -> list[Callable[[], None]]:
         """Return the functions that must run in the background until `stop`, which makes them fail."""
-        connection, cache = self._connection, self._cache
+        connection = self._connection
+        cache = self._cache
         handlers = build_handlers(self._disk, self._ids, self._faults, connection, self._syncs, cache)
         serve = partial(connection.serve, cache.intercept(self.points.intercept(handlers)), self._lock)
         return [serve, cache.run_locks, cache.run_evictions, self._syncs.run_timers, self.points.run_timers]
@@ -89,8 +91,11 @@ class Daemon:
         """Replace the active faults. With `times`, only that many calls fail."""
         with self._lock:
             faults = self._faults
-            faults.sync_delay_s, faults.sync_error, faults.is_full = sync_delay_ms / _MS_PER_S, sync_error, full
-            faults.write_error, faults.errors_left = write_error, times
+            faults.sync_delay_s = sync_delay_ms / _MS_PER_S
+            faults.sync_error = sync_error
+            faults.is_full = full
+            faults.write_error = write_error
+            faults.errors_left = times
 
     def counts(self, flush: bool = False) -> dict[str, int]:
         """Return the `Counts`. With `flush`, they include the stores into shared mappings so far."""

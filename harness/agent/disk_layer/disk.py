@@ -43,7 +43,9 @@ class VolatileDisk:
         limits: Limits = Limits(),  # noqa: B008 - immutable
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.store, self._limits, self._clock = store, limits, clock
+        self.store = store
+        self._limits = limits
+        self._clock = clock
         self._numbers = itertools.count(1)
         self.root = Directory(next(self._numbers), root)
         self.root.name_count = 1
@@ -115,7 +117,8 @@ class VolatileDisk:
 
     def rename(self, source: Directory, old: bytes, target: Directory, new: bytes, *, exchange: bool = False) -> None:
         """Move an inode to another name. What had that name is removed, or with `exchange` gets the old one."""
-        moved, replaced = _look_up(source, old), target.entries.get(new)
+        moved = _look_up(source, old)
+        replaced = target.entries.get(new)
         if not exchange:
             _require_empty(replaced)
         returned = replaced if exchange else None
@@ -267,7 +270,8 @@ class VolatileDisk:
 
     def write_back_expired(self) -> None:
         """Do what the kernel does in the background. Call it about once a second."""
-        now, journal = self._clock(), self.journal
+        now = self._clock()
+        journal = self.journal
         for file in [file for file, since in self.dirty_since.items() if now - since >= WRITE_BACK_S]:
             self.write_back(file)
         while journal.records and now - journal.get_oldest().time >= WRITE_BACK_S:
@@ -291,7 +295,8 @@ class VolatileDisk:
             self.write_back(next(iter(self.dirty_since)))
 
     def _limit_journal(self) -> None:
-        journal, limits = self.journal, self._limits
+        journal = self.journal
+        limits = self._limits
         while len(journal.records) > limits.record_count or journal.held_size > limits.deleted_size:
             journal.retire([journal.get_oldest()])
             journal.commit()  # else a truncation and the rewrite that it is joined to could be separated

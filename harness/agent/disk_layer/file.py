@@ -197,9 +197,11 @@ class File(Inode):
         if not self.dropped_pages:
             self.clear_log()
             return
-        last, dropped = self.batches[-1], self.dropped_pages
+        last = self.batches[-1]
+        dropped = self.dropped_pages
         self.clear_log()
-        batch, self.dropped_pages = self._begin_batch(), dropped
+        batch = self._begin_batch()
+        self.dropped_pages = dropped
         batch.written_after = last.written_after
         for page in dropped:
             old = last.old_pages[page] if page in last.old_pages else self._read_page(page)
@@ -268,12 +270,14 @@ class ByteRanges:
 
     def find_gaps(self, start: int, end: int) -> list[tuple[int, int]]:
         """Return the parts of the range that are not included."""
-        first, last = bisect_right(self._bounds, start), bisect_left(self._bounds, end)
+        first = bisect_right(self._bounds, start)
+        last = bisect_left(self._bounds, end)
         bounds = [start, *self._bounds[first:last], end][first % 2 :]
         return list(zip(bounds[::2], bounds[1::2], strict=False))
 
     def _assign(self, start: int, end: int, *, is_included: bool) -> None:
         if start >= end:
             return
-        first, last = bisect_left(self._bounds, start), bisect_right(self._bounds, end)
+        first = bisect_left(self._bounds, start)
+        last = bisect_right(self._bounds, end)
         self._bounds[first:last] = [bound for bound, at in ((start, first), (end, last)) if at % 2 != is_included]

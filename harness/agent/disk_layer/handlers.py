@@ -24,7 +24,8 @@ _SYMBOLIC_LINK_MODE = stat.S_IFLNK | 0o777
 _NAMESPACES = (b"user.", b"trusted.", b"security.")  # not `system.`: nothing would enforce an access control list
 _MAX_EXTENDED_SIZE = 1 << 16  # of all names and values of an inode; ext4 has room for less
 
-_PLAIN_HANDLE, _MAPPABLE_HANDLE = 0, 1
+_PLAIN_HANDLE = 0
+_MAPPABLE_HANDLE = 1
 _CLEARING_MODES = protocol.FALLOCATE_PUNCH_HOLE | protocol.FALLOCATE_ZERO_RANGE
 
 
@@ -32,7 +33,8 @@ def build_handlers(
     disk: VolatileDisk, ids: NodeIds, faults: Faults, connection: Connection, syncs: SyncHandler, cache: PageCache
 ) -> dict[int, Handler]:
     """Return the handler for each opcode."""
-    names, attributes = NameHandlers(disk, ids, faults), AttributeHandlers(disk, ids, faults)
+    names = NameHandlers(disk, ids, faults)
+    attributes = AttributeHandlers(disk, ids, faults)
     files = FileHandlers(disk, ids, faults, connection, names, cache)
     handlers: dict[int, Handler] = {
         Opcode.LOOKUP: names.look_up,
@@ -74,7 +76,9 @@ class NameHandlers:
     """Each public method that takes only a request is a `Handler`."""
 
     def __init__(self, disk: VolatileDisk, ids: NodeIds, faults: Faults) -> None:
-        self._disk, self._ids, self._faults = disk, ids, faults
+        self._disk = disk
+        self._ids = ids
+        self._faults = faults
         self._handles = itertools.count(1)
         self._listings: dict[int, list[tuple[bytes, Inode]]] = {}
         """For each open directory, its entries when it was last read from the start, so that offsets stay valid."""
@@ -135,7 +139,8 @@ class NameHandlers:
 
     def link(self, request: Request) -> bytes:
         """Handle LINK."""
-        directory, [name] = self._ids.get_directory(request.node_id), request.read_names(protocol.LINK_IN)
+        directory = self._ids.get_directory(request.node_id)
+        [name] = request.read_names(protocol.LINK_IN)
         inode = self._ids.get_inode(*request.unpack(protocol.LINK_IN))
         _require_unused(directory, name)
         self._disk.link(directory, name, inode)
@@ -171,7 +176,8 @@ class NameHandlers:
         handle, offset, size = request.unpack(protocol.READ_IN)
         if offset == 0 or handle not in self._listings:
             self._listings[handle] = [(b".", directory), (b"..", directory.parent), *directory.entries.items()]
-        listing, body = self._listings[handle], bytearray()
+        listing = self._listings[handle]
+        body = bytearray()
         for index in range(offset, len(listing)):
             entry = protocol.pack_directory_entry(*listing[index], next_offset=index + 1)
             if len(body) + len(entry) > size:
@@ -186,7 +192,8 @@ class NameHandlers:
         return b""
 
     def _move(self, source_id: int, old: bytes, target_id: int, new: bytes, *, exchange: bool) -> bytes:
-        source, target = self._ids.get_directory(source_id), self._ids.get_directory(target_id)
+        source = self._ids.get_directory(source_id)
+        target = self._ids.get_directory(target_id)
         self._disk.rename(source, old, target, new, exchange=exchange)
         self._faults.count_write()
         return b""
@@ -207,7 +214,9 @@ class AttributeHandlers:
     """Each public method is a `Handler`."""
 
     def __init__(self, disk: VolatileDisk, ids: NodeIds, faults: Faults) -> None:
-        self._disk, self._ids, self._faults = disk, ids, faults
+        self._disk = disk
+        self._ids = ids
+        self._faults = faults
 
     def get_attributes(self, request: Request) -> bytes:
         """Handle GETATTR."""
@@ -237,7 +246,8 @@ class AttributeHandlers:
 
     def get_extended(self, request: Request) -> bytes:
         """Handle GETXATTR."""
-        inode, [name] = self._ids.get_inode(request.node_id), request.read_names(protocol.GETXATTR_IN)
+        inode = self._ids.get_inode(request.node_id)
+        [name] = request.read_names(protocol.GETXATTR_IN)
         _require_existing(inode, name)
         return _fit(inode.attributes.extended[name], *request.unpack(protocol.GETXATTR_IN))
 
@@ -248,7 +258,8 @@ class AttributeHandlers:
 
     def set_extended(self, request: Request) -> bytes:
         """Handle SETXATTR."""
-        inode, (size, flags) = self._ids.get_inode(request.node_id), request.unpack(protocol.SETXATTR_IN)
+        inode = self._ids.get_inode(request.node_id)
+        (size, flags) = request.unpack(protocol.SETXATTR_IN)
         name, _, value = request.read_rest(protocol.SETXATTR_IN).partition(b"\0")
         _require_supported(name)
         if flags & os.XATTR_REPLACE:
@@ -263,7 +274,8 @@ class AttributeHandlers:
 
     def remove_extended(self, request: Request) -> bytes:
         """Handle REMOVEXATTR."""
-        inode, [name] = self._ids.get_inode(request.node_id), request.read_names()
+        inode = self._ids.get_inode(request.node_id)
+        [name] = request.read_names()
         _require_existing(inode, name)
         extended = {other: value for other, value in inode.attributes.extended.items() if other != name}
         self._disk.set_attributes(inode, inode.attributes._replace(extended=extended))
@@ -302,7 +314,11 @@ class FileHandlers:
         names: NameHandlers,
         cache: PageCache,
     ) -> None:
-        self._disk, self._ids, self._faults, self._connection, self._names = disk, ids, faults, connection, names
+        self._disk = disk
+        self._ids = ids
+        self._faults = faults
+        self._connection = connection
+        self._names = names
         self._cache = cache
 
     def open(self, request: Request) -> bytes:
@@ -365,7 +381,8 @@ class FileHandlers:
         """Handle FALLOCATE."""
         file = self._ids.get_file(request.node_id)
         start, size, mode = request.unpack(protocol.FALLOCATE_IN)
-        end, reserves = start + size, not mode & protocol.FALLOCATE_PUNCH_HOLE
+        end = start + size
+        reserves = not mode & protocol.FALLOCATE_PUNCH_HOLE
         if mode & ~(protocol.FALLOCATE_KEEP_SIZE | _CLEARING_MODES):
             raise RefusedError(errno.EOPNOTSUPP)
         if end > MAX_FILE_SIZE:

@@ -64,7 +64,8 @@ class Directory(Inode):
     def __init__(self, number: int, attributes: Attributes) -> None:
         super().__init__(number, attributes)
         self.entries: dict[bytes, Inode] = {}
-        self.parent, self.name = self, b""
+        self.parent = self
+        self.name = b""
         self._subdirectory_count = 0
 
     def count_links(self) -> int:
@@ -81,7 +82,8 @@ class Directory(Inode):
             inode.name_count += 1
             inode.last_name = self, name
             if isinstance(inode, Directory):
-                inode.parent, inode.name = self, name
+                inode.parent = self
+                inode.name = name
                 self._subdirectory_count += 1
         self.modified_ns = self.changed_ns = time.time_ns()
 
@@ -89,7 +91,8 @@ class Directory(Inode):
         """Return the path of an entry, relative to the root."""
         directory = self
         while directory.parent is not directory:
-            name, directory = directory.name + b"/" + name, directory.parent
+            name = directory.name + b"/" + name
+            directory = directory.parent
         return name
 
     def walk(self) -> Iterator[tuple[bytes, Inode]]:

@@ -66,7 +66,8 @@ class Journal:
     """`release` is called for the former owner of each changed name, once the change can no longer be undone."""
 
     def __init__(self, clock: Callable[[], float], release: Callable[[Inode], None]) -> None:
-        self._clock, self._release = clock, release
+        self._clock = clock
+        self._release = release
         self.sequence = self.committed = 0
         self.transaction = 1
         """The number of the transaction that the next commit ends."""
@@ -97,7 +98,8 @@ class Journal:
 
     def commit(self) -> None:
         """Make everything durable on ext4."""
-        self.committed, self.opened_at = self.sequence, None
+        self.committed = self.sequence
+        self.opened_at = None
         self.transaction += 1
 
     def draw_last_commit(self, random: Random) -> int:

@@ -71,7 +71,8 @@ class Labeller:
     """Follows the names of files, and the last operation on each. Its methods need the daemon's lock."""
 
     def __init__(self, root: Directory, ids: NodeIds) -> None:
-        self._root, self._ids = root, ids
+        self._root = root
+        self._ids = ids
         self._files: dict[int, _File] = {}
         self._probes: set[str] = set()
         """The files that are removed as soon as they are created, to test a directory. Their calls have no label."""
@@ -90,28 +91,35 @@ class Labeller:
         if opcode in _BEFORE_NAMES:
             return self._label_name_change(operation, request, request.read_names(_BEFORE_NAMES[opcode]))
         file = self._find(self._ids.get_inode(request.node_id))
-        previous, file.previous = file.previous, operation
+        previous = file.previous
+        file.previous = operation
         template = make_template(file.path)
         self._probes.discard(template)
         return _format(operation, template, previous), file.path
 
     def note_creation(self, request: Request) -> None:
         """Learn the name of a file that has just been created, which spares a search for it."""
-        directory, [name] = self._ids.get_directory(request.node_id), request.read_names(protocol.CREATE_IN)
+        directory = self._ids.get_directory(request.node_id)
+        [name] = request.read_names(protocol.CREATE_IN)
         self._files[directory.entries[name].number] = _File(directory.build_path(name), "create")
 
     def _label_name_change(self, operation: str, request: Request, names: list[bytes]) -> tuple[str, bytes] | None:
         directory = self._ids.get_directory(request.node_id)
-        path, parent, inode = directory.build_path(names[0]), self._find(directory), directory.entries.get(names[0])
-        template, name = make_template(path), make_template(names[-1])
+        path = directory.build_path(names[0])
+        parent = self._find(directory)
+        inode = directory.entries.get(names[0])
+        template = make_template(path)
+        name = make_template(names[-1])
         file = _File(path) if inode is None else self._find(inode)
-        previous, file.previous = file.previous, operation
+        previous = file.previous
+        file.previous = operation
         if operation == "unlink" and previous == "create" and parent.previous == f"create {name}":
             self._probes.add(template)
         if operation == "rename":
             target = self._ids.get_directory(request.unpack(protocol.RENAME_IN)[0])
             self._move(file, target.build_path(names[1]), isinstance(inode, Directory))
-            template, parent = f"{template} -> {name}", self._find(target)
+            template = f"{template} -> {name}"
+            parent = self._find(target)
         elif operation in ("unlink", "rmdir") and inode is not None:
             del self._files[inode.number]
         parent.previous = f"{operation} {name}"  # or all syncs of a directory would have the same label

@@ -35,7 +35,9 @@ class PageCache:
     """`run_locks` and `run_evictions` each need a thread."""
 
     def __init__(self, path: Path, ids: NodeIds, connection: Connection) -> None:
-        self._path, self._ids, self._connection = path, ids, connection
+        self._path = path
+        self._ids = ids
+        self._connection = connection
         self._directory: int | None = None
         self._handles: dict[int, int] = {}
         """For each thread of the daemon that opens files."""
@@ -85,7 +87,8 @@ class PageCache:
 
     def _use_file(self, node_id: int, action: Callable[[int], object]) -> bool:
         """Call the function with a descriptor of the file. Return False if its id is stale, or it cannot be opened."""
-        directory, name = self._open_directory(), b"%d" % node_id
+        directory = self._open_directory()
+        name = b"%d" % node_id
         with self._connection.wait_for_daemon():
             try:
                 file = os.open(name, os.O_RDONLY, dir_fd=directory)

@@ -85,7 +85,8 @@ class CrashPoints:
     """The verbs and `run_timers` take the daemon's lock themselves."""
 
     def __init__(self, labeller: Labeller, connection: Connection, lock: threading.Lock) -> None:
-        self._labeller, self._connection = labeller, connection
+        self._labeller = labeller
+        self._connection = connection
         self._has_hold = threading.Condition(lock)
         self._counts: Counter[str] = Counter()
         self._contexts = Contexts()
@@ -134,7 +135,8 @@ class CrashPoints:
         with self._has_hold:
             if (hold := self._hold) is None or (hold is self._claimed and self._watch is not None):
                 return None
-            self._watch, self._claimed = None, hold
+            self._watch = None
+            self._claimed = hold
             return {"name": hold.point, "context": hold.context, "path": format_path(hold.path) or "."}
 
     def find_hold_state(self) -> str:
@@ -250,7 +252,8 @@ class CrashPoints:
             call.abandon()
 
     def _end_hold(self, state: str) -> None:
-        hold, self._hold = self._hold, None
+        hold = self._hold
+        self._hold = None
         if hold is not None:
             hold.state = state
             for call in hold.calls:

@@ -56,7 +56,8 @@ def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random, m
         if lost_size and (path := former_paths.get(file) or paths.get(file)):
             lost_sizes[format_path(path)] += lost_size
         disk.clear_log(file)
-        file.hold_count, file.emptied_by = 0, None
+        file.hold_count = 0
+        file.emptied_by = None
         disk.delete_if_unused(file)
     disk.operations.note_power_failure({record.sequence for record in undone}, vanished)
     return Losses(
@@ -153,7 +154,8 @@ def _draw_lost_pages(batch: Batch, random: Random) -> dict[int, bytes]:
 def _restore(file: File, batch: Batch, pages: dict[int, bytes], size: int) -> int:
     """Put back old pages and a size, and return how many bytes were changed or cut off."""
     lost_size = _measure_data(file, size)
-    batch.rollback.pages, batch.rollback.size = set(pages), size
+    batch.rollback.pages = set(pages)
+    batch.rollback.size = size
     file.store.resize(file.number, size)
     file.size = size
     for page, old in pages.items():

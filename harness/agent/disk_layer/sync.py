@@ -40,13 +40,17 @@ class SyncHandler:
     def __init__(
         self, disk: VolatileDisk, ids: NodeIds, faults: Faults, connection: Connection, lock: threading.Lock
     ) -> None:
-        self._disk, self._ids, self._faults, self._connection = disk, ids, faults, connection
+        self._disk = disk
+        self._ids = ids
+        self._faults = faults
+        self._connection = connection
         self._delayed: list[_Sync] = []
         self._has_work = threading.Condition(lock)
 
     def sync(self, request: Request) -> bytes | None:
         """Handle FSYNC and FSYNCDIR."""
-        inode, [flags] = self._ids.get_inode(request.node_id), request.unpack(FSYNC_IN)
+        inode = self._ids.get_inode(request.node_id)
+        [flags] = request.unpack(FSYNC_IN)
         sync = _Sync(request.unique, inode, bool(flags & FSYNC_DATA_ONLY), request.pid, time.monotonic())
         if not self._faults.sync_delay_s:
             if error := self._complete(sync):

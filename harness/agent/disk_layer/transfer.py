@@ -80,7 +80,8 @@ def _load_tree(disk: VolatileDisk, root: bytes) -> None:
             if isinstance(inode, Directory):
                 pending.append((inode, path))
     for inode, status in loaded.values():
-        inode.accessed_ns, inode.modified_ns = status.st_atime_ns, status.st_mtime_ns
+        inode.accessed_ns = status.st_atime_ns
+        inode.modified_ns = status.st_mtime_ns
 
 
 def _load_inode(disk: VolatileDisk, path: bytes, status: os.stat_result) -> Inode:

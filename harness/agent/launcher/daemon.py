@@ -120,7 +120,8 @@ class Daemon:
                 error = _WORD.unpack(message)[0] or errno.EMFILE
                 self._report(f"the launcher could not install its seccomp filter: {os.strerror(error)}")
             return None
-        listener, namespace = Listener(descriptors[0]), descriptors[1] if descriptors[1:] else None
+        listener = Listener(descriptors[0])
+        namespace = descriptors[1] if descriptors[1:] else None
         (pid,) = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
         error = self._share_mount(namespace, pid)
         if namespace is not None:

@@ -33,7 +33,8 @@ def find_obstacle(with_clock: bool, parent: Path | None = None) -> str | None:
     The trial runs in a temporary directory below `parent`, from which programs must be allowed to run.
     """
     faults = "clock faults" if with_clock else "disk faults"
-    machine, release = platform.machine(), platform.release()
+    machine = platform.machine()
+    release = platform.release()
     if machine not in (("x86_64",) if with_clock else EXECUTABLES):
         return f"{faults} need {'x86-64' if with_clock else 'x86-64 or arm64'}, and this machine is {machine}"
     major, minor = minimum = _MIN_KERNEL_WITH_CLOCK if with_clock else _MIN_KERNEL

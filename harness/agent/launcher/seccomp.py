@@ -23,15 +23,26 @@ from .. import libc
 
 INSTRUCTION = struct.Struct("=HBBI")
 """The operation, how many instructions to skip if a test is true and if it is false, and the operand."""
-_LOAD, _AND, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06
+_LOAD = 0x20
+_AND = 0x54
+_JUMP_IF_EQUAL = 0x15
+_RETURN = 0x06
 _ALL_BITS = 0xFFFFFFFF
 
 # Offsets in `struct seccomp_data`. A filter loads 32 bits at a time, and the lower half of a value comes first.
-_NUMBER, _ABI, _INSTRUCTION_POINTER, _ARGUMENTS = 0, 4, 8, 16
-_ARGUMENT_SIZE, _UPPER_HALF = 8, 4
+_NUMBER = 0
+_ABI = 4
+_INSTRUCTION_POINTER = 8
+_ARGUMENTS = 16
+_ARGUMENT_SIZE = 8
+_UPPER_HALF = 4
 
 # The requests and structures of <linux/seccomp.h>, which are the same on x86-64 and arm64.
-_RECEIVE, _SEND, _ID_VALID, _ADD_DESCRIPTOR, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40182103, 0x40082104
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
+_ID_VALID = 0x40082102
+_ADD_DESCRIPTOR = 0x40182103
+_SET_FLAGS = 0x40082104
 _NOTIFICATION = struct.Struct("=QI4xiIQ6Q")
 _RESPONSE = struct.Struct("=QqiI")
 _NEW_DESCRIPTOR = struct.Struct("=QIIII")

@@ -21,7 +21,8 @@ from functools import cached_property
 from ..deadline import scale_to_load, wait_for_output
 from .rules import discovery_rules, probe_match
 
-_IPV4, _IPV6 = "iptables", "ip6tables"
+_IPV4 = "iptables"
+_IPV6 = "ip6tables"
 _HOOKS = ("INPUT", "OUTPUT")
 _CATCHING_TARGETS = {"DROP", "NFQUEUE"}
 _COPYING_TARGETS = {"TEE"}
@@ -113,7 +114,8 @@ class Filters:
 
     def counts(self) -> FilterCounts:
         """Return the kernel's packet counters for the active chains."""
-        counts, saved = FilterCounts(), _dump_rules(_IPV4)
+        counts = FilterCounts()
+        saved = _dump_rules(_IPV4)
         if f"\n:{self._prefix}-" in saved and self.has_ipv6:
             saved += _dump_rules(_IPV6)
         for line in saved.splitlines():
@@ -123,7 +125,8 @@ class Filters:
                 counts.copied.setdefault(kind, 0)
             elif f" -A {self._prefix}-" in line:  # [packets:bytes] -A CHAIN ...
                 counter, _, chain, *words = line.split()
-                kind, packets = chain[len(self._prefix) + 1 :], int(counter[1:].split(":")[0])
+                kind = chain[len(self._prefix) + 1 :]
+                packets = int(counter[1:].split(":")[0])
                 if self._probe_match in line:
                     counts.probes += packets if _CATCHING_TARGETS & set(words) else 0
                     continue

@@ -37,7 +37,8 @@ def parse_error_code(datagram: bytes) -> int:
 def receive_dump(kernel: socket.socket) -> Iterator[bytes]:
     """Return the bodies of the messages that answer a request with NLM_F_DUMP. Raises OSError if it is refused."""
     while True:
-        datagram, offset = kernel.recv(_DUMP_BYTES), 0
+        datagram = kernel.recv(_DUMP_BYTES)
+        offset = 0
         while offset < len(datagram):
             length, kind, *_ = NLMSGHDR.unpack_from(datagram, offset)
             if kind == _NLMSG_DONE:

@@ -202,7 +202,9 @@ def parse_packet(datagram: bytes) -> Packet | None:
     _, kind, *_ = NLMSGHDR.unpack_from(datagram)
     if kind != _NFQNL_MSG_PACKET:
         return None
-    packet_id, size, mark = 0, 0, 0
+    packet_id = 0
+    size = 0
+    mark = 0
     for attribute, start, end in parse_attributes(datagram, _ATTRIBUTES_OFFSET):
         if attribute == _NFQA_PACKET_HDR:  # struct nfqnl_msg_packet_hdr: id, protocol, hook
             (packet_id,) = _U32.unpack_from(datagram, start)

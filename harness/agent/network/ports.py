@@ -102,7 +102,9 @@ def _find_socket_owners(sockets: frozenset[int], candidates: Iterable[ProcessSta
     all_processes = (state for pid in all_pids() if (state := read_process_state(pid)) is not None)
     deadline = Deadline(_SEARCH_TIMEOUT_S)
     for processes in (candidates, all_processes) if names else ():
-        owners, hidden, matched = [], [], set[str]()
+        owners = []
+        hidden = []
+        matched = set[str]()
         for state in takewhile(lambda _: not deadline.has_passed(), processes):
             try:
                 owned = names.intersection(_read_descriptor_targets(state.pid))

@@ -72,7 +72,8 @@ def run_command(command: list[str], variables: dict[str, str], stdin: str, timeo
     assert child.stdout is not None
     assert child.stderr is not None
     threading.Thread(target=_write_input, args=(child.stdin, stdin), daemon=True).start()
-    stdout, stderr = BoundedOutput(), BoundedOutput()
+    stdout = BoundedOutput()
+    stderr = BoundedOutput()
     open_pipes = {os.dup(child.stdout.fileno()): stdout, os.dup(child.stderr.fileno()): stderr}
     deadline_s = time.monotonic() + timeout_s
     while (status := child.poll()) is None and time.monotonic() < deadline_s:

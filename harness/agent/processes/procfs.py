@@ -103,7 +103,8 @@ def all_pids() -> list[int]:
 
 def list_foreign_pids() -> list[int]:
     """Return the processes that see other mounts than this one does, because they are in another container."""
-    own, pids = Path("/proc/self/mountinfo").read_bytes().split()[0], []
+    own = Path("/proc/self/mountinfo").read_bytes().split()[0]
+    pids = []
     for pid in all_pids():
         with suppress(OSError):  # it has ended
             pids += [pid] if Path(f"/proc/{pid}/mountinfo").read_bytes().split()[:1] != [own] else []

@@ -87,7 +87,8 @@ def is_gap_marker(line: str) -> bool:
 def _build_gap(descriptor: int, size: int, patterns: Sequence[str]) -> bytes:
     """Return what replaces the middle of a log: the first line in it that matches each pattern, and the marker."""
     _, removed = find_gap(os.pread(descriptor, MAX_GAP_BYTES, HEAD_BYTES))
-    unmatched, kept = [re.compile(pattern) for pattern in patterns], []
+    unmatched = [re.compile(pattern) for pattern in patterns]
+    kept = []
     # With a margin, since a line may lie across either end of the middle.
     middle_size = size - _TAIL_BYTES - HEAD_BYTES + 2 * MAX_LINE_BYTES if patterns else 0
     for line in os.pread(descriptor, middle_size, HEAD_BYTES - MAX_LINE_BYTES).split(b"\n")[1:-1]:
@@ -184,7 +185,8 @@ class _Times:
 
     def follow(self) -> None:
         """Note all growth, forever. Without inotify, of which a user has few instances, the times are less exact."""
-        libc, pause_s = ctypes.CDLL(None), _MIN_NOTE_PAUSE_S
+        libc = ctypes.CDLL(None)
+        pause_s = _MIN_NOTE_PAUSE_S
         descriptors = [descriptor] if (descriptor := libc.inotify_init1(os.O_CLOEXEC)) >= 0 else []
         while True:
             for path in self._logs:  # each time, because a log may appear later, or be replaced
