@@ -81,7 +81,7 @@ def _rank(violation: Contradiction) -> tuple[bool, int, bool]:
 
 def _check_log(log: Log, model: WatchModel) -> tuple[Order, str]:
     """Record the violations in the log. Return its order, and why a stall is undecided if one is."""
-    deletes = [write for write in log.directory.writes if not write.revision and write.deleted is not None]
+    deletes = [write for write in log.directory.writes if not write.revision and write.deleted_name is not None]
     order = Order(log, model.session_scans)
     order.check()
     check_streams(log, model.redelivers)

@@ -114,7 +114,7 @@ class Log:
         if value is not None:
             write = self.directory.puts.get((name, value))
         else:
-            write = known if known and known.deleted == name else Write(-1, -1, NEVER, changes={name: None})
+            write = known if known and known.deleted_name == name else Write(-1, -1, NEVER, changes={name: None})
         if write is None or write.begin > read.end:
             self._report_invention(read, (revision, name, value), write)
         elif write.revision not in (0, revision):

@@ -68,7 +68,7 @@ class Write(Call, kw_only=True, gc=False):
     successor: Call | None = None
 
     @property
-    def deleted(self) -> Name | None:
+    def deleted_name(self) -> Name | None:
         return next(iter(self.changes)) if None in self.changes.values() else None
 
 

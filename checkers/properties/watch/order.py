@@ -82,7 +82,7 @@ class Order:
     def _place(self, write: Write) -> int:
         """Give the write its earliest revision. Return a lower bound that holds however concurrent ones are placed."""
         log, (gap, scan) = self._log, self._room.find_gap(write)
-        events = self._room.delete_events[write.deleted]
+        events = self._room.delete_events[write.deleted_name]
         candidates = slice_between(events, write.floor, min(gap, write.ceiling))
         if event := next((events[index] for index in candidates if events[index] not in self._room.claimed), 0):
             self._room.claimed.add(event)
@@ -92,7 +92,7 @@ class Order:
             write.revision, self.unseen = gap, self.unseen + 1
             return events[candidates[0]] if candidates else gap
         what = f"{describe(0, *next(iter(write.changes.items())))}, which was acknowledged"
-        lost = AnomalyName.LOST_EVENT if write.deleted is None else AnomalyName.LOST_DELETE
+        lost = AnomalyName.LOST_EVENT if write.deleted_name is None else AnomalyName.LOST_DELETE
         if scan is None and type(write.successor) is Scan and write.ceiling <= write.floor:
             scan = write.successor
         if scan is not None:
@@ -117,7 +117,7 @@ class _Room:
         self.claimed: set[int] = set()
         self.delete_events = defaultdict[Name | None, list[int]](list)
         for event in sorted(log.unclaimed_deletes, key=attrgetter("revision")):
-            self.delete_events[event.deleted].append(event.revision)
+            self.delete_events[event.deleted_name].append(event.revision)
         self._revisions = defaultdict[Name, list[int]](list)
         for revision in log.revisions:
             for name in log.writes[revision].changes:
@@ -126,7 +126,7 @@ class _Room:
         """By name, when each delete without a revision began, and when the last of those up to it returned."""
         for write in log.directory.writes:
             if not write.revision:
-                earlier = self._deletes[write.deleted]
+                earlier = self._deletes[write.deleted_name]
                 earlier.append((write.begin, max(write.end, earlier[-1][1])))
 
     def find_gap(self, write: Write) -> tuple[int, Scan | None]:

@@ -57,11 +57,11 @@ def match_deletes(log: Log, absences: Sequence[Absence], deletes: Sequence[Write
 
     An absence also needs a gap in the log. Earliest deadline first is optimal for both.
     """
-    events = [Absence(event.deleted, event.revision - 1, event.revision, event) for event in log.unclaimed_deletes]
+    events = [Absence(event.deleted_name, event.revision - 1, event.revision, event) for event in log.unclaimed_deletes]
     waiting, floors = defaultdict[Name | None, list[Write]](list), defaultdict[Name | None, list[int]](list)
     for delete in reversed(deletes):
-        waiting[delete.deleted].append(delete)
-        floors[delete.deleted].append(delete.floor)
+        waiting[delete.deleted_name].append(delete)
+        floors[delete.deleted_name].append(delete.floor)
     ceilings = defaultdict[Name | None, list[int]](list)
     for name, low, high, read, evidence in interruptible(sorted([*events, *absences], key=attrgetter("high"))):
         calls, begun = waiting[name], ceilings[name]
