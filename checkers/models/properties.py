@@ -3,6 +3,7 @@
 They have no step. `checkers.properties` checks them directly.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Literal, NoReturn
 
@@ -15,18 +16,30 @@ TOTAL_QUEUE = "total-queue"
 LOG = "log"
 LINEARIZABLE, EVENTUAL = CONSISTENCIES = "linearizable", "eventual"
 EVENTUAL_DATATYPES = ("set", "counter")
-BROADCAST, FINAL_READ = "broadcast", "final-read"
-"""Other names of a set's `add`, and of a `read` that was made when all replicas should have converged."""
-LOG_OPERATIONS = frozenset({"append", "poll", "send", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"})
+BROADCAST = "broadcast"
+"""Another name of a set's `add`."""
+FINAL_READ = "final-read"
+"""A `read` that was made when all replicas should have converged."""
+
+LOG_NON_UPDATES = frozenset({"poll", "assign", "subscribe", "crash"})
+LOG_OPERATIONS = LOG_NON_UPDATES | {"append", "send", "txn", "debug-topic-partitions"}
+
 WATCH, SCAN, FEED = WATCH_MODELS = "watch", "scan", "feed"
 FINAL_WATCH = "final-watch"
 """A `watch` by which the stream should have caught up with every acknowledged write."""
-WATCH_OPERATIONS = frozenset({"put", "put-many", "put_many", "delete", "scan", "watch", FINAL_WATCH})
+WATCH_POLLS = frozenset({"watch", FINAL_WATCH})
+"""The operations that receive events from a stream."""
+WATCH_QUERIES = WATCH_POLLS | {"scan"}
+"""The operations of the model `watch` that change nothing."""
+WATCH_OPERATIONS = WATCH_QUERIES | {"put", "put-many", "put_many", "delete"}
 REDELIVERS = "redelivers"
 SESSION_SCANS = "session-scans"
 RELAXATIONS = REDELIVERS, SESSION_SCANS, f"{REDELIVERS},{SESSION_SCANS}"
 """The weaker consistencies of a store with revisions."""
 WeakConsistency = Literal["eventual", "redelivers", "session-scans", "redelivers,session-scans"]
+
+PROPERTY_NON_UPDATES = LOG_NON_UPDATES | WATCH_QUERIES | {FINAL_READ}
+"""Operations of these models whose success does not show that the system stored anything."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,12 +76,17 @@ def watch(initial: object = None) -> Model:
 
 def scan(initial: object = None) -> Model:
     """Return the model `watch` without watches."""
-    return replace(watch(initial), name=SCAN, operations=WATCH_OPERATIONS - {"watch", FINAL_WATCH})
+    return replace(watch(initial), name=SCAN, operations=WATCH_OPERATIONS - WATCH_POLLS)
 
 
 def feed(initial: object = None) -> Model:
     """Return the model `watch` without scans."""
     return replace(watch(initial), name=FEED, operations=WATCH_OPERATIONS - {"scan"})
+
+
+def has_self_parsed_replies(operation_names: Collection[str]) -> bool:
+    """Return whether a model's checker parses the replies of such operations itself, so that they can stay JSON."""
+    return "scan" in operation_names or "watch" in operation_names
 
 
 def choose_consistency(history: History, model: Model, requested: str | None) -> str | None:
@@ -77,7 +95,8 @@ def choose_consistency(history: History, model: Model, requested: str | None) ->
     if requested is None:
         names = hooks.implies_eventual
         return EVENTUAL if names and any(op.f in names for op in history.columns.examples) else None
-    if requested not in (known := (*CONSISTENCIES, *RELAXATIONS)):
+    known = (*CONSISTENCIES, *RELAXATIONS)
+    if requested not in known:
         raise ModelError(f"no consistency named {requested!r}; expected one of {', '.join(known)}")
     if requested in RELAXATIONS and isinstance(model, WatchModel):
         return requested
