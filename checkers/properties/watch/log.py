@@ -1,7 +1,7 @@
 """The log of one directory: which write has each revision, according to acknowledgements, scans and events."""
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import asdict, replace
 
@@ -19,47 +19,56 @@ from splitbrain.checkers.properties.watch.operations import (
     Name,
     Poll,
     Scan,
+    Stream,
     Value,
     Write,
 )
 
 _MAX_SHOWN_EVENTS = 3
+"""How many events near a violation a counterexample shows, since a reply can be arbitrarily long."""
+_NO_CALL = -1
+"""The index and the rank of a delete that is known only from its event."""
+_UNCHANGED = object()
+"""Stands for the value of a name that a write does not touch, since None means a delete."""
 
 
 class Log:
-    """The known revisions, those that streams have covered, and the first violation of each kind."""
+    """The known revisions, the spans that streams have covered, and the first violation of each kind.
+
+    Building the log checks that acknowledgements, events and scans agree about each revision.
+    """
 
     def __init__(self, directory: Directory) -> None:
         self.directory = directory
         self.violations: dict[AnomalyName, Contradiction] = {}
         self.writes: dict[int, Write] = {}
+        """The write that has each known revision."""
         self.unclaimed_deletes: list[Write] = []
         """The delete events that no acknowledgement accounts for. They have no call, only a `proof`."""
-        self._build()
-        self.revisions = sorted(self.writes)
-        self.spans: list[list[int]] = []
-        """The disjoint intervals (low, high] that streams have covered."""
-        for low, high in sorted((stream.after, stream.position) for stream in directory.streams):
-            if self.spans and low <= self.spans[-1][1]:
-                self.spans[-1][1] = max(self.spans[-1][1], high)
-            elif low < high:
-                self.spans.append([low, high])
+        self.watched_spans = _merge_spans(directory.streams)
         self._skips: dict[int, int] = {}
+        """Leads from a revision to a higher one, if there is no gap before the latter."""
+
+        self._check_acknowledged_revisions_differ()
+        self._learn_from_reads()
+        self.revisions = sorted(self.writes)
 
     def report(
         self, anomaly: AnomalyName, blocked: Call, clause: str, *others: Call | None, at: int = UNBOUNDED
     ) -> None:
-        """Record a violation, unless there is one of its kind. `clause` follows the process of `blocked`.
+        """Record that the call `blocked` contradicts the `others`, unless there already is a violation of this kind.
 
-        Of a long reply, the counterexample keeps only the events around the revision `at`.
+        `clause` continues a sentence that begins with the blocked process, such as "process 3". Of a long reply, the
+        counterexample keeps only the events around the revision `at`.
         """
-        if anomaly not in self.violations:
-            calls = [(call.proof if call.begin < 0 and call.proof else call, at) for call in (blocked, *others) if call]
-            calls += [(call.proof, call.revision) for call, _ in calls if call.proof]
-            operations = self.directory.history.operations
-            op, *window = (_abridge(operations[call.index], call, revision) for call, revision in calls)
-            sentence = f"process {op.process} {clause}: {anomaly}"
-            self.violations[anomaly] = Contradiction(op.key, anomaly, sentence, op, window)
+        if anomaly in self.violations:
+            return
+        calls = [_get_recorded_call(call) for call in (blocked, *others) if call]
+        shown = [self._abridge(call, at) for call in calls]
+        proofs = [self._abridge(call.proof, call.revision) for call in calls if call.proof]
+        op, *window = shown + proofs
+        sentence = f"process {op.process} {clause}: {anomaly}"
+        self.violations[anomaly] = Contradiction(op.key, anomaly, sentence, op, window)
 
     def count_between(self, low: int, high: int) -> int:
         """Return the number of known revisions in (low, high]."""
@@ -67,88 +76,174 @@ class Log:
 
     def find_gap(self, low: int) -> int:
         """Return the first revision above `low` that an unseen write may have: no stream covers it, and it is free."""
-        revision, path = low + 1, list[int]()
+        revision = low + 1
+        passed: list[int] = []
         while True:
-            index = bisect_right(self.spans, [revision - 1, UNBOUNDED])
-            covered = self.spans[index - 1][1] if index else 0
-            following = max(self._skips.get(revision, 0), covered + 1, revision + (revision in self.writes))
-            if following == revision:
-                self._skips.update(dict.fromkeys(path, revision))
-                return revision
-            path.append(revision)
-            revision = following
+            spans_begun = bisect_right(self.watched_spans, (revision - 1, UNBOUNDED))
+            watched_until = self.watched_spans[spans_begun - 1][1] if spans_begun else 0
+            past_write = revision + 1 if revision in self.writes else revision
+            candidate = max(past_write, watched_until + 1, self._skips.get(revision, 0))
+            if candidate == revision:
+                break
+            passed.append(revision)
+            revision = candidate
+
+        # As with path compression in union-find, later searches jump straight to the result.
+        self._skips.update(dict.fromkeys(passed, revision))
+        return revision
 
     def fill_gap(self, revision: int) -> None:
+        """Keep `find_gap` from returning this revision again."""
         self._skips[revision] = revision + 1
 
     def find_covering_poll(self, low: int, high: int) -> Poll | None:
-        """Return a poll by which a stream had passed as much of (low, high] as any did."""
-        streams = [stream for stream in self.directory.streams if max(stream.after, low) < min(stream.position, high)]
-        if not streams:
-            return None
-        stream = max(streams, key=lambda stream: min(stream.position, high) - max(stream.after, low))
-        return next(poll for poll in stream.polls if poll.revision >= min(stream.position, high))
+        """Return a poll by which a stream had passed as much of (low, high] as any stream did."""
 
-    def _build(self) -> None:
-        writes = self.writes
+        def measure_overlap(stream: Stream) -> int:
+            return min(stream.position, high) - max(stream.after, low)
+
+        stream = max(self.directory.streams, key=measure_overlap, default=None)
+        if stream is None or measure_overlap(stream) <= 0:
+            return None
+        overlap_end = min(stream.position, high)
+        return next(poll for poll in stream.polls if poll.revision >= overlap_end)
+
+    def _check_acknowledged_revisions_differ(self) -> None:
+        """No two writes return the same revision. The first write to claim a revision enters the log."""
         for write in interruptible(self.directory.writes):
-            if write.revision and (other := writes.setdefault(write.revision, write)) is not write:
+            if not write.revision:
+                continue
+            owner = self.writes.setdefault(write.revision, write)
+            if owner is not write:
                 clause = f"wrote revision {write.revision}, which another write has too"
-                self.report(AnomalyName.CONFLICTING_REVISIONS, write, clause, other)
+                self.report(AnomalyName.CONFLICTING_REVISIONS, write, clause, owner)
+
+    def _learn_from_reads(self) -> None:
+        """Go through the changes that polls and scans show, and learn those that the log does not explain yet."""
+        writes = self.writes
         for read, changes in interruptible(self._list_reads()):
             for revision, name, value in changes:
-                known = writes.get(revision)
-                if known is None or known.changes.get(name, ...) != value or known.begin > read.end:
-                    self._learn(read, revision, name, value)
+                owner = writes.get(revision)
+                if owner is None or owner.changes.get(name, _UNCHANGED) != value or owner.begin > read.end:
+                    self._learn(read, (revision, name, value))
 
     def _list_reads(self) -> Iterator[tuple[Call, Sequence[Change]]]:
+        """Yield each poll and scan with the changes that it shows."""
         for call in self.directory.calls:
             if type(call) is Poll:
                 yield call, call.reply.events
             elif type(call) is Scan:
                 yield call, [(revision, name, value) for name, value, revision in call.items]
 
-    def _learn(self, read: Call, revision: int, name: Name, value: Value | None) -> None:
+    def _learn(self, read: Call, change: Change) -> None:
         """Add a change that a read shows and the log lacks, or report why that is not possible."""
-        known = self.writes.get(revision)
+        write = self._check_change_was_written(read, change)
+        if write is None or not self._check_revisions_agree(read, change, write):
+            return
+
+        revision, _, value = change
+        self.writes[revision] = write
+        write.revision = revision
+        write.proof = read
+        if value is None:
+            self.unclaimed_deletes.append(write)
+
+    def _check_change_was_written(self, read: Call, change: Change) -> Write | None:
+        """A read shows only changes of writes that began before it returned, and did not fail.
+
+        Return the write that made the change, or None after a violation.
+        """
+        revision, name, value = change
         if value is not None:
             write = self.directory.puts.get((name, value))
         else:
-            write = known if known and known.deleted_name == name else Write(-1, -1, NEVER, changes={name: None})
+            write = self.writes.get(revision)
+            if write is None or write.deleted_name != name:
+                # A delete has no unique value to identify it. `check_deletes_were_requested` looks for its call.
+                return Write(_NO_CALL, _NO_CALL, NEVER, changes={name: None})
+
         if write is None or write.begin > read.end:
-            self._report_invention(read, (revision, name, value), write)
-        elif write.revision not in (0, revision):
-            clause = f"saw {describe(revision, name, value)}, but that write also has revision {write.revision}"
+            self._report_invention(read, change, write)
+            return None
+        return write
+
+    def _check_revisions_agree(self, read: Call, change: Change, write: Write) -> bool:
+        """A write has only one revision, and a revision only one write. Return whether that holds."""
+        revision = change[0]
+        if write.revision not in (0, revision):
+            clause = f"saw {describe(*change)}, but that write also has revision {write.revision}"
             self.report(AnomalyName.CONFLICTING_REVISIONS, read, clause, write, at=revision)
-        elif known is not None:
-            clause = f"saw {describe(revision, name, value)}, but another write has that revision"
-            self.report(AnomalyName.CONFLICTING_REVISIONS, read, clause, known, at=revision)
-        else:
-            self.writes[revision], write.revision, write.proof = write, revision, read
-            if value is None:
-                self.unclaimed_deletes.append(write)
+            return False
+        if revision in self.writes:
+            clause = f"saw {describe(*change)}, but another write has that revision"
+            self.report(AnomalyName.CONFLICTING_REVISIONS, read, clause, self.writes[revision], at=revision)
+            return False
+        return True
 
     def _report_invention(self, read: Call, change: Change, write: Write | None) -> None:
+        """Report a change whose write began too late, or is None because it failed or does not exist."""
         anomaly = AnomalyName.INVENTED_EVENT if type(read) is Poll else AnomalyName.UNEXPECTED_VALUE
-        directory, (_, name, value), cause = self.directory, change, " before it was written"
-        if write is None and value is not None and anomaly not in self.violations:
-            written = (value for _, value in (*directory.puts, *directory.failed_puts))
-            returned = (change[2] for _, changes in self._list_reads() for change in changes)
-            require_written_type(directory.history, directory.history.operations[read.index], value, written, returned)
-            write = directory.failed_puts.get((name, value))
+        if anomaly in self.violations:
+            return  # Comparing the types takes a pass over the whole directory.
+
+        revision, name, value = change
+        if write is None and value is not None:
+            self._require_written_type(read, value)
+            write = self.directory.failed_puts.get((name, value))
             cause = ", although that write failed" if write else ", which no process wrote"
-        self.report(anomaly, read, f"saw {describe(*change)}{cause}", write, at=change[0])
+        else:
+            cause = " before it was written"
+        self.report(anomaly, read, f"saw {describe(*change)}{cause}", write, at=revision)
+
+    def _require_written_type(self, read: Call, unexpected: Value) -> None:
+        """Raise ModelError if the client seems to return values in another type than it writes them."""
+        history = self.directory.history
+        written = (value for _, value in (*self.directory.puts, *self.directory.failed_puts))
+        returned = (value for _, changes in self._list_reads() for _, _, value in changes)
+        require_written_type(history, history.operations[read.index], unexpected, written, returned)
+
+    def _abridge(self, call: Call, at: int) -> Operation:
+        """Return the call's operation, with "..." for the events of a poll that are far from the revision `at`."""
+        op = self.directory.history.operations[call.index]
+        # To replace a single event by dots would not shorten the list.
+        if type(call) is not Poll or len(call.reply.events) <= _MAX_SHOWN_EVENTS + 1:
+            return op
+        reply = {field: value for field, value in asdict(call.reply).items() if value is not None}
+        reply["events"] = _abridge_events(call.reply.events, at)
+        return replace(op, result=freeze(reply))
 
 
-def _abridge(op: Operation, call: Call, at: int) -> Operation:
-    """Return the operation, with "..." for the events of a poll that are far from the revision `at`."""
-    if type(call) is not Poll or len(events := call.reply.events) <= _MAX_SHOWN_EVENTS + 1:
-        return op
-    nearest = sorted(range(len(events)), key=lambda index: abs(events[index][0] - at))
-    kept = {*nearest[:_MAX_SHOWN_EVENTS], max(nearest[0] - 1, 0), nearest[0] + 1}
-    shown = [event if i in kept else Word("...") for i, event in enumerate(events) if not i or {i - 1, i} & kept]
-    reply = asdict(call.reply) | {"events": shown}
-    return replace(op, result=freeze({field: value for field, value in reply.items() if value is not None}))
+def _abridge_events(events: Sequence[Change], at: int) -> list[Change | Word]:
+    """Return the events around the revision `at`, with one "..." for each run of other events."""
+    by_distance = sorted(range(len(events)), key=lambda index: abs(events[index][0] - at))
+    nearest = by_distance[0]
+    # The neighbours in the reply show a hole or a wrong order, however distant their revisions are.
+    kept = {*by_distance[:_MAX_SHOWN_EVENTS], nearest - 1, nearest + 1}
+
+    shown: list[Change | Word] = []
+    for index, event in enumerate(events):
+        if index in kept:
+            shown.append(event)
+        elif index == 0 or index - 1 in kept:
+            shown.append(Word("..."))
+    return shown
+
+
+def _get_recorded_call(call: Call) -> Call:
+    """Return the call itself or, for a delete that is known only from its event, the poll that delivered it."""
+    return call.proof if call.index == _NO_CALL and call.proof else call
+
+
+def _merge_spans(streams: Iterable[Stream]) -> list[tuple[int, int]]:
+    """Return the revisions that the streams have covered, as sorted and disjoint intervals (low, high]."""
+    spans: list[tuple[int, int]] = []
+    for low, high in sorted((stream.after, stream.position) for stream in streams):
+        if spans and low <= spans[-1][1]:
+            last_low, last_high = spans[-1]
+            spans[-1] = (last_low, max(last_high, high))
+        elif low < high:
+            spans.append((low, high))
+    return spans
 
 
 def slice_between(revisions: Sequence[int], low: int, high: int) -> range:
@@ -157,5 +252,6 @@ def slice_between(revisions: Sequence[int], low: int, high: int) -> range:
 
 
 def describe(revision: int, name: Name, value: Value | None) -> str:
+    """Return a phrase such as `"a" = "x" at revision 3`. The revision 0 is unknown, and is left out."""
     change = f"the delete of {format_value(name)}" if value is None else f"{format_value(name)} = {format_value(value)}"
     return f"{change} at revision {revision}" if revision else change

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from operator import itemgetter
-from typing import Annotated, Any
+from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct, ValidationError, convert
 
@@ -10,19 +10,21 @@ from splitbrain.checkers.history import NEVER, History, Key, Process
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.values import FALSE, Map
 from splitbrain.checkers.models import ModelError
-from splitbrain.checkers.models.properties import FINAL_WATCH
+from splitbrain.checkers.models.properties import FINAL_WATCH, WATCH_POLLS
 from splitbrain.checkers.properties.rows import Row, list_rows
 
 Name = str | int
 Value = str | int
 Revision = Annotated[int, Meta(ge=1)]
 Position = Annotated[int, Meta(ge=0)]
+"""A revision, or 0 for the state before the first write."""
 Change = tuple[Revision, Name, Value | None]
 """The value of a delete is None."""
 
 UNBOUNDED = 1 << 256
-"""Higher than any revision. Some have more than 64 bits, such as FoundationDB's versionstamps."""
+"""Higher than any revision. Some revisions have more than 64 bits, such as FoundationDB's versionstamps."""
 
+_Reply = TypeVar("_Reply", bound=Struct)
 _get_revision = itemgetter(0)
 
 
@@ -34,7 +36,9 @@ class ScanReply(Struct, forbid_unknown_fields=True, gc=False):
 class WatchReply(Struct, forbid_unknown_fields=True, gc=False):
     events: tuple[Change, ...]
     through: Position | None = None
+    """A promise that nothing up to this revision is still to come."""
     expired: Position | None = None
+    """If compaction has ended the stream, the smallest `after` that the store can still serve."""
 
     @property
     def position(self) -> int:
@@ -43,6 +47,7 @@ class WatchReply(Struct, forbid_unknown_fields=True, gc=False):
 
     @property
     def newest(self) -> int:
+        """The highest revision of the events, or 0 if there are none."""
         return max(map(_get_revision, self.events)) if self.events else 0
 
 
@@ -53,23 +58,29 @@ class Call(Struct, gc=False, eq=False):
     begin: int
     end: int
     revision: int = 0
-    """That of a write or a scan, or the highest of a poll; 0 if it is not known."""
+    """The revision of a write or a scan, or the highest revision that a poll shows; 0 if it is not known."""
     session: object = None
+    """A token that the calls of a process share until its client is replaced."""
     proof: "Call | None" = None
     """The read that showed the revision of a write that did not return one."""
 
 
 class Write(Call, kw_only=True, gc=False):
-    """Unless its revision is known, it lies in (floor, ceiling]. `successor` is the operation that sets the ceiling."""
+    """A put, put-many or delete. Unless its revision is known, it lies in (floor, ceiling], as `Order` works out."""
 
     changes: dict[Name, Value | None]
     floor: int = 0
     ceiling: int = UNBOUNDED
     successor: Call | None = None
+    """The later operation that sets the ceiling."""
 
     @property
     def deleted_name(self) -> Name | None:
-        return next(iter(self.changes)) if None in self.changes.values() else None
+        """The name that a delete removes, or None for a put."""
+        if None not in self.changes.values():
+            return None
+        [name] = self.changes
+        return name
 
 
 class Scan(Call, kw_only=True, gc=False):
@@ -77,35 +88,39 @@ class Scan(Call, kw_only=True, gc=False):
 
 
 class Poll(Call, kw_only=True, gc=False):
+    """A successful call of `watch`."""
+
     reply: WatchReply
     is_final: bool
+    """Whether the stream must have caught up by this poll."""
 
 
 class Stream(Struct):
-    """Polls that must deliver the changes in (after, position]. `is_interrupted` if a reply may have been lost."""
+    """Polls that must deliver the changes in (after, position]."""
 
     process: Process
     after: int
     position: int
     polls: list[Poll] = []
     is_interrupted: bool = False
+    """Whether a poll has failed, so that its reply may have been lost."""
 
 
-class _Items(Struct, array_like=True):
+class _PutManyArgument(Struct, array_like=True):
     items: Annotated[list[tuple[Name, Value]], Meta(min_length=1)]
 
 
-class _Put(Struct, array_like=True, forbid_unknown_fields=True):
+class _PutArgument(Struct, array_like=True, forbid_unknown_fields=True):
     name: Name
     value: Value
 
 
-class _Request(Struct, array_like=True, forbid_unknown_fields=True):
+class _WatchArgument(Struct, array_like=True, forbid_unknown_fields=True):
     slot: Name
     after: Position | None
 
 
-_ARGUMENTS = (
+_EXPECTED_ARGUMENTS = (
     "put takes [name, value], put-many a list of these with distinct names, delete a name, and watch [slot, after]; "
     "names and values are strings or integers"
 )
@@ -124,93 +139,135 @@ class Directory:
         self.failed_puts: dict[tuple[Name, Value], Write] = {}
         self.problem = ""
         """Describes the first reply that could not be checked."""
-        self._open: dict[tuple[Process, Name], Stream] = {}
+        self._open_streams: dict[tuple[Process, Name], Stream] = {}
+        """The streams that a poll can continue, by process and slot."""
 
     def add(self, row: Row, session: object) -> None:
-        """Raises ModelError for a malformed argument."""
+        """Add the next operation. Raises ModelError for a malformed argument."""
         try:
-            if row.f in ("watch", FINAL_WATCH):
+            if row.f in WATCH_POLLS:
                 self._add_poll(row, session)
-            elif row.f != "scan":
+            elif row.f == "scan":
+                self._add_scan(row, session)
+            else:
                 self._add_write(row, session)
-            elif reply := self._parse_reply(row, ScanReply):
-                self.scans.append(Scan(row.index, row.call, row.end, reply.revision, session, items=reply.items))
-                self.calls.append(self.scans[-1])
         except ValidationError:
-            raise ModelError(f"{self._locate(row)} has the argument {format_value(row.value)}; {_ARGUMENTS}") from None
+            problem = f"has the argument {format_value(row.value)}"
+            raise ModelError(f"{self._locate(row)} {problem}; {_EXPECTED_ARGUMENTS}") from None
 
     def _add_write(self, row: Row, session: object) -> None:
-        write, result = Write(row.index, row.call, NEVER, 0, session, changes=_parse_changes(row)), row.result
+        write = Write(row.index, row.call, NEVER, session=session, changes=_parse_changes(row))
         has_failed = row.status == "fail"
         if row.status == "ok":
+            result = row.result
             if type(result) is int and result > 0:
-                write.end, write.revision = row.end, result
+                write.end = row.end
+                write.revision = result
             elif result is None or result == row.value:  # some formats repeat the argument if there is no result
                 write.end = row.end
-            elif not (has_failed := result == FALSE):
-                self._note(row, f"returned {format_value(result)}; expected a revision of at least 1, null or false")
-        puts = self.failed_puts if has_failed else self.puts
+            elif result == FALSE:
+                has_failed = True
+            else:
+                expected = "a revision of at least 1, null or false"
+                self._note_problem(row, f"returned {format_value(result)}; expected {expected}")
+
         for name, value in write.changes.items():
-            if value is not None and puts.setdefault((name, value), write) is not write and not has_failed:
+            if value is None:
+                continue
+            if has_failed:
+                self.failed_puts.setdefault((name, value), write)
+            elif (name, value) in self.puts:
                 raise ModelError(f"{self._locate(row)} writes {format_value(value)} again; values must be unique")
+            else:
+                self.puts[name, value] = write
+
         if not has_failed:
             self.writes.append(write)
             self.calls.append(write)
 
+    def _add_scan(self, row: Row, session: object) -> None:
+        reply = self._parse_reply(row, ScanReply)
+        if reply is not None:
+            scan = Scan(row.index, row.call, row.end, reply.revision, session, items=reply.items)
+            self.scans.append(scan)
+            self.calls.append(scan)
+
     def _add_poll(self, row: Row, session: object) -> None:
-        request, reply = convert(row.value, _Request), self._parse_reply(row, WatchReply)
-        slot, after = (row.process, request.slot), request.after
-        stream = self._open.pop(slot, None)
+        request = convert(row.value, _WatchArgument)
+        reply = self._parse_reply(row, WatchReply)
+        slot = (row.process, request.slot)
+        stream = self._open_streams.pop(slot, None)
         if reply is None:
-            if stream is not None and after is None:
-                self._open[slot], stream.is_interrupted = stream, True
+            if stream is not None and request.after is None:
+                stream.is_interrupted = True
+                self._open_streams[slot] = stream
             return
+
         position = reply.position
-        if after is None and stream is not None and stream.is_interrupted and position > stream.position:
-            # The poll that failed may have taken events with it.
-            after = max(stream.position, reply.events[0][0] - 1 if reply.events else position)
-        if after is not None:
-            self.streams.append(stream := Stream(row.process, after, after))
-        if stream is None:
-            self._note(row, "continues a stream that is not open; an integer `after` opens one")
+        if request.after is not None:
+            stream = self._begin_stream(row.process, request.after)
+        elif stream is None:
+            self._note_problem(row, "continues a stream that is not open; an integer `after` opens one")
             return
+        elif stream.is_interrupted and position > stream.position:
+            # The poll that failed may have taken events with it, so the rest counts as a new stream.
+            resumed_after = _get_revision(reply.events[0]) - 1 if reply.events else position
+            stream = self._begin_stream(row.process, max(stream.position, resumed_after))
+
         if position > stream.position:
             stream.position = position
-        else:  # it may only repeat `after`, which the store need not have reached
-            position = reply.newest
-        is_final = row.f == FINAL_WATCH and not stream.is_interrupted
-        stream.polls.append(Poll(row.index, row.call, row.end, position, session, reply=reply, is_final=is_final))
-        self.calls.append(stream.polls[-1])
-        if reply.expired is None:
-            self._open[slot] = stream
+            shown_revision = position
+        else:
+            # `through` may only repeat `after`, which the store need not have reached.
+            shown_revision = reply.newest
 
-    def _parse_reply(self, row: Row, form: type[Struct]) -> Any:  # noqa: ANN401 - a `form`, or None
+        is_final = row.f == FINAL_WATCH and not stream.is_interrupted
+        poll = Poll(row.index, row.call, row.end, shown_revision, session, reply=reply, is_final=is_final)
+        stream.polls.append(poll)
+        self.calls.append(poll)
+        if reply.expired is None:
+            self._open_streams[slot] = stream
+
+    def _begin_stream(self, process: Process, after: int) -> Stream:
+        stream = Stream(process, after, position=after)
+        self.streams.append(stream)
+        return stream
+
+    def _parse_reply(self, row: Row, form: type[_Reply]) -> _Reply | None:
+        """Return the reply, or None if the operation did not succeed or its reply is malformed."""
+        if row.status != "ok":
+            return None
         reply = row.result
         if type(reply) is Map:  # in EDN, its keys are keywords
             reply = {str(field).removeprefix(":"): value for field, value in reply.items()}
         try:
-            return convert(reply, form) if row.status == "ok" else None
+            return convert(reply, form)
         except ValidationError as error:
-            self._note(row, f"returned {format_value(row.result)}: {error}; docs/watches.md describes the reply")
+            problem = f"returned {format_value(row.result)}: {error}"
+            self._note_problem(row, f"{problem}; docs/watches.md describes the reply")
             return None
 
-    def _note(self, row: Row, problem: str) -> None:
-        self.problem = self.problem or f"{self._locate(row)} {problem}"
+    def _note_problem(self, row: Row, problem: str) -> None:
+        if not self.problem:
+            self.problem = f"{self._locate(row)} {problem}"
 
     def _locate(self, row: Row) -> str:
         return f"{self.history.where(self.history.operations[row.index])}: {row.f}"
 
 
 def _parse_changes(row: Row) -> dict[Name, Value | None]:
+    """Return the new value of each name that a write changes. Raises ValidationError."""
     if row.f == "put":
-        put = convert(row.value, _Put)
+        put = convert(row.value, _PutArgument)
         return {put.name: put.value}
     if row.f == "delete":
-        return {row.value if type(row.value) is str else convert(row.value, int): None}
-    items = convert([row.value], _Items).items
-    if len(dict(items)) < len(items):
+        name = row.value if type(row.value) is str else convert(row.value, int)
+        return {name: None}
+    items = convert([row.value], _PutManyArgument).items
+    changes: dict[Name, Value | None] = dict(items)
+    if len(changes) < len(items):  # a name occurs twice
         raise ValidationError
-    return dict(items)
+    return changes
 
 
 def list_directories(history: History) -> dict[Key, Directory]:
