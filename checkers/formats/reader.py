@@ -37,6 +37,7 @@ from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 from splitbrain.checkers.history.sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
 from splitbrain.checkers.history.timestamps import add_time_zone
+from splitbrain.checkers.models.properties import has_self_parsed_replies
 from splitbrain.checkers.models.transactions import has_appends
 
 MAX_EVENTS_BEFORE_CALL = 2000  # if these are all completions, the file is taken to have no invocations
@@ -191,7 +192,7 @@ def _add_batches(
 ) -> bool:
     """Translate and record the events. Return whether their values were [key value] pairs.
 
-    For a long list-append or watch history, it gives the recording a table of texts and sets `fields.raw_values`.
+    If the history is long and its checker parses values itself, they are stored as text: see `_store_values_as_text`.
     """
     source = recording.source
     keyed = conventions.keyed
@@ -225,13 +226,8 @@ def _add_batches(
         batches = independent.require_unkeyed_batches(batches, source)
         if conventions.nil_read == "value" and _is_long_list_append(sample):
             _store_values_as_text(recording, form, fields)
-    if (
-        form == "jsonl"
-        and is_native(conventions)
-        and not is_split
-        and conventions.empty is None
-        and _is_long_watch(sample)
-    ):
+    is_untranslated = is_native(conventions) and not is_split and conventions.empty is None
+    if form == "jsonl" and is_untranslated and _is_long_and_self_parsed(sample):
         _store_values_as_text(recording, form, fields)
     if conventions.empty is not None:
         from splitbrain.checkers.formats.mapping.empty_marker import EmptyMarker
@@ -293,9 +289,9 @@ def _is_long_list_append(sample: Sequence[tuple[int, Event]]) -> bool:
     return len(sample) > independent.SAMPLE_INVOCATIONS and has_appends(event.value for _, event in sample)
 
 
-def _is_long_watch(sample: Sequence[tuple[int, Event]]) -> bool:
+def _is_long_and_self_parsed(sample: Sequence[tuple[int, Event]]) -> bool:
     names = {event.f for _, event in sample}
-    return len(sample) > independent.SAMPLE_INVOCATIONS and not names.isdisjoint(("scan", "watch"))
+    return len(sample) > independent.SAMPLE_INVOCATIONS and has_self_parsed_replies(names)
 
 
 def _tee_batches(batches: Iterator[Batch], peeked: list[Batch]) -> Iterator[Batch]:

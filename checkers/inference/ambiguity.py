@@ -26,6 +26,7 @@ from splitbrain.checkers.inference.recheck import recheck, reload
 from splitbrain.checkers.inference.results import confirm_results, resolve_names
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.guess import SeveralModelsError
+from splitbrain.checkers.models.properties import PROPERTY_NON_UPDATES
 from splitbrain.checkers.result import Result, Verdict
 
 ARITHMETIC_MODELS = ("counter", "bank", "priority-queue", "fenced-lock", "log")
@@ -34,7 +35,7 @@ Column = Sequence[object]  # the value of a field in each operation
 MAX_FIELDS_FOR_ALL_SUBSETS = 4
 
 MODELS_WITHOUT_VALUES = ("mutex", "lock", "reentrant-lock", "fenced-lock")
-NOT_UPDATES = QUERIES | {"final-read", "poll", "scan", "watch", "final-watch", "assign", "subscribe", "crash"}
+NOT_UPDATES = QUERIES | PROPERTY_NON_UPDATES
 NO_VALUES = (
     "no operation has a value, so the file proves nothing; use --field value=NAME or --field result=NAME if they are "
     "in other fields"
@@ -175,7 +176,8 @@ def _require_no_other_key(check: ModelCheck, model: str) -> None:
 
 def describe_fields(names: Sequence[str]) -> str:
     """Return a phrase such as `fields "a", "b"`."""
-    return f"field{'s' * (len(names) > 1)} {format_values(names, 12)}"
+    noun = "fields" if len(names) > 1 else "field"
+    return f"{noun} {format_values(names, 12)}"
 
 
 def _read_columns(check: ModelCheck, names: Sequence[str]) -> Iterator[tuple[str, Column]]:
@@ -204,7 +206,8 @@ def _may_be_key(history: History, column: Column) -> bool:
 def _list_subsets(names: Sequence[str]) -> Iterator[tuple[str, ...]]:
     """Yield the sets of fields to try, the smallest first. Of many fields, only one, all but one, and all."""
     count = len(names)
-    for size in range(1, count + 1) if count <= MAX_FIELDS_FOR_ALL_SUBSETS else (1, count - 1, count):
+    sizes = range(1, count + 1) if count <= MAX_FIELDS_FOR_ALL_SUBSETS else (1, count - 1, count)
+    for size in sizes:
         yield from combinations(names, size)
 
 
@@ -223,14 +226,19 @@ def warn_of_missing_updates(history: History, result: Result) -> str:
     if result.verdict is not Verdict.VALID:
         return ""
     names = {op.f for op in history.columns.examples if op.status == "ok"}
-    has_update = not names <= NOT_UPDATES or "generate" in names
-    return "" if has_update or ("txn" in names and any(map(_is_committed_write, history))) else NO_UPDATE_WARNING
+    if not names <= NOT_UPDATES or "generate" in names:
+        return ""
+    if "txn" in names and any(map(_is_committed_write, history)):
+        return ""
+    return NO_UPDATE_WARNING
 
 
 def _is_committed_write(op: Operation) -> bool:
     """Return whether the operation is a successful transaction with a step that does not read."""
-    steps = op.value or op.result if op.f == "txn" and op.status == "ok" else ()
-    return any(str(step[0]).removeprefix(":") not in ("r", "read", "poll", "select") for step in steps or ())
+    if op.f != "txn" or op.status != "ok":
+        return False
+    steps = op.value or op.result or ()
+    return any(str(step[0]).removeprefix(":") not in ("r", "read", "poll", "select") for step in steps)
 
 
 def _explain_vacuous_history(loaded: LoadedHistory, model: str) -> str:

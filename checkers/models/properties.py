@@ -14,7 +14,10 @@ from splitbrain.checkers.models.model import Model, ModelError, State
 
 TOTAL_QUEUE = "total-queue"
 LOG = "log"
-LINEARIZABLE, EVENTUAL = CONSISTENCIES = "linearizable", "eventual"
+
+LINEARIZABLE = "linearizable"
+EVENTUAL = "eventual"
+CONSISTENCIES = (LINEARIZABLE, EVENTUAL)
 EVENTUAL_DATATYPES = ("set", "counter")
 BROADCAST = "broadcast"
 """Another name of a set's `add`."""
@@ -24,7 +27,11 @@ FINAL_READ = "final-read"
 LOG_NON_UPDATES = frozenset({"poll", "assign", "subscribe", "crash"})
 LOG_OPERATIONS = LOG_NON_UPDATES | {"append", "send", "txn", "debug-topic-partitions"}
 
-WATCH, SCAN, FEED = WATCH_MODELS = "watch", "scan", "feed"
+WATCH = "watch"
+SCAN = "scan"
+FEED = "feed"
+WATCH_MODELS = (WATCH, SCAN, FEED)
+
 FINAL_WATCH = "final-watch"
 """A `watch` by which the stream should have caught up with every acknowledged write."""
 WATCH_POLLS = frozenset({"watch", FINAL_WATCH})
@@ -32,6 +39,7 @@ WATCH_POLLS = frozenset({"watch", FINAL_WATCH})
 WATCH_QUERIES = WATCH_POLLS | {"scan"}
 """The operations of the model `watch` that change nothing."""
 WATCH_OPERATIONS = WATCH_QUERIES | {"put", "put-many", "put_many", "delete"}
+
 REDELIVERS = "redelivers"
 SESSION_SCANS = "session-scans"
 RELAXATIONS = REDELIVERS, SESSION_SCANS, f"{REDELIVERS},{SESSION_SCANS}"
