@@ -19,6 +19,7 @@ from splitbrain.checkers.budget import (
     interruptible_by,
 )
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.history.operation import Event, HistoryError, Operation
 from splitbrain.checkers.kernels.loader import advise_if_slow
 from splitbrain.checkers.linearizability.dispatch import is_automatic, require_engine
@@ -44,7 +45,9 @@ from splitbrain.checkers.violation import ViolationSource
 
 MAX_DIAGNOSED_OPERATIONS = 10_000
 MAX_PROBED_STATES = 5
-SHARED_STATE_STEPS, SHARED_STATE_STEPS_PER_OPERATION = 50_000, 10  # to check again with one state for all keys
+# The budget for checking again with one state for all keys.
+SHARED_STATE_STEPS = 50_000
+SHARED_STATE_STEPS_PER_OPERATION = 10
 
 
 def check(
@@ -310,7 +313,8 @@ def _state_claim(result: Result, history: History, model: Model) -> Result:
 def _restate_valid(result: Result, claim: str) -> Result:
     """Return a valid result whose reason, and that of each key, says that `claim` holds."""
     keys = tuple(_restate_valid(part, claim) for part in result.keys)
-    return replace(result, reason=f"{claim} ({result.operations} operation{'s' * (result.operations != 1)})", keys=keys)
+    noun = pluralize("operation", result.operations)
+    return replace(result, reason=f"{claim} ({result.operations} {noun})", keys=keys)
 
 
 def check_versions(

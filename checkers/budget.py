@@ -101,7 +101,8 @@ class Meter:
         self._check_time_limit(now)
         slow = now - self._read_at > SLOW_STRIDE_S
         self._stride = 1 if slow else min(2 * self._stride, MAX_STEPS_PER_CLOCK_READ)
-        self._read_at, self._next_read = now, self.steps + self._stride
+        self._read_at = now
+        self._next_read = self.steps + self._stride
 
     def read_clock(self) -> bool:
         """Read the clock now, and return whether the budget still holds."""

@@ -65,7 +65,9 @@ class IsolationAnomaly(msgspec.Struct, frozen=True, kw_only=True, tag="anomaly",
         lines += _format_edges(self.cycle) if self.cycle or self.cases else [f"    {self.sentence}"]
         for case in self.cases:
             lines += [f"  if {case.supposing}:", *_format_edges(case.cycle)]
-        return "\n".join([*lines, *([f"  ... {self.cases_left_out} more cases"] if self.cases_left_out else [])])
+        if self.cases_left_out:
+            lines.append(f"  ... {self.cases_left_out} more cases")
+        return "\n".join(lines)
 
 
 class Isolation(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,7 +87,9 @@ class Isolation(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def summary(self) -> str:
         """A sentence on the strongest levels that the history satisfies, and on the anomalies besides the violation."""
-        parts = [f"Strongest level{'s' * (len(self.strongest) > 1)}: {' and '.join(self.strongest) or 'none'}"]
+        noun = "levels" if len(self.strongest) > 1 else "level"
+        strongest = " and ".join(self.strongest) or "none"
+        parts = [f"Strongest {noun}: {strongest}"]
         if self.undecided:
             parts.append(f"undecided: {', '.join(self.undecided)}")
         if others := [anomaly.title for anomaly in self.anomalies if anomaly is not self.violation]:

@@ -93,8 +93,11 @@ class TypedCheck:
     def _check_without(self, replies: Sequence[MistypedReply], all_keys: bool) -> Result:
         """Check the history without these replies. If one is corrupt, errors yield unknown so that it is not lost."""
         has_verdict = any(reply.is_corrupt for reply in replies)
-        with suppress(*((BudgetExceededError, ModelError) if has_verdict else ())):
+        try:
             return self.check(self.types.without_mistyped(self.history, replies), all_keys)
+        except (BudgetExceededError, ModelError):
+            if not has_verdict:
+                raise
         return self._report_ambiguous(replies[0], None)
 
     def _recheck_isolation(self, replies: Sequence[MistypedReply], isolation: str | None) -> Result | None:

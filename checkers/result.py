@@ -6,6 +6,7 @@ from enum import StrEnum
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.history.operation import Key, Operation
 from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.violation import Violation
@@ -62,7 +63,8 @@ class Failure:
             raise ValueError(f"the rule of a Failure must be one line of 1 to {MAX_RULE_LENGTH} printable characters")
 
     def __str__(self) -> str:
-        return f"{self.rule}: {message}" if (message := self.message.strip()) else self.rule
+        message = self.message.strip()
+        return f"{self.rule}: {message}" if message else self.rule
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -180,4 +182,4 @@ class Result:
 def valid_reason(operations: int, keys: int | None = None) -> str:
     """Return the `reason` of a valid result, such as "linearizable, 5 operations on 2 keys (witness replayed)"."""
     where = "" if keys is None else f" on {keys} keys"
-    return f"linearizable, {operations} operation{'s' * (operations != 1)}{where} (witness replayed)"
+    return f"linearizable, {operations} {pluralize('operation', operations)}{where} (witness replayed)"

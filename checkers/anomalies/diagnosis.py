@@ -124,7 +124,7 @@ class KeyAnomalies:
         By default, the blocked operation loses its outcome. For `unique-ids`, no operations remain.
         """
         blocked = violation.blocked
-        (ops, model) = remainder
+        ops, model = remainder
         if model.name == "unique-ids" and isinstance(model.step, BuiltInStep):
             return Remainder((), model)  # this model has only one kind of violation
         return Remainder(_forget_outcomes(ops, lambda op: op.call_rank == blocked.call_rank), model)
@@ -333,7 +333,10 @@ class _BankAnomalies(_ValueAnomalies):
         reads = (op for op in interruptible(self.original.ops) if op.f == "read" and op.status == "ok" and op.returned)
         totals = [(read, total) for read in reads if (total := self._sum_read(read)) is not None]
         initial = self.original.model.initial
-        return list(find_bank_misses(totals, totals[0][1] if initial is None else initial)) if totals else []
+        if not totals:
+            return []
+        expected_total = totals[0][1] if initial is None else initial
+        return list(find_bank_misses(totals, expected_total))
 
     def _classify(self, op: Operation) -> AnomalyName | None:
         name = super()._classify(op)
@@ -440,7 +443,8 @@ class _QueueAnomalies(KeyAnomalies):
         For a stale read, drop the empty removals instead, except the last of several. For a wrong order, switch to the
         model `unordered-queue`.
         """
-        (ops, model), name = remainder, violation.anomaly
+        ops, model = remainder
+        name = violation.anomaly
         if name is AnomalyName.STALE_READ:
             earlier = {op.call_rank for op in ops if _found_empty(op)}
             if len(earlier) > 1:

@@ -404,8 +404,10 @@ def find_bank_misses(totals: Sequence[tuple[Operation, object]], expected: objec
         (is_right, [read for read, _ in group]) for is_right, group in groupby(totals, lambda t: t[1] == expected)
     ]
     for index, (is_right, reads) in enumerate(groups):
+        if is_right:
+            continue
         is_last = index == len(groups) - 1
         is_repeated = reads[0].return_rank < reads[-1].call_rank
-        for read in () if is_right else reads:
+        for read in reads:
             age = return_time(read) - call_time(reads[0])
             yield Miss(read, read, age, 0 if is_last else age, is_last and is_repeated)

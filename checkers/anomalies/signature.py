@@ -37,11 +37,10 @@ class BrokenRule(NamedTuple):
 
 def legacy_rule(violation: Violation) -> BrokenRule:
     """Return the rule that the operations of the violation break together, and their shape."""
-    window = violation.rows
     blocked = violation.blocked
     kind = _describe_legacy_kind(blocked)
     version = _get_version(blocked)
-    others = [op for op in window if op.call_rank != blocked.call_rank]
+    others = [op for op in violation.rows if op.call_rank != blocked.call_rank]
     versions = [_get_version(op) for op in others]
     if version is not None:
         same_version = (op for op, other_version in zip(others, versions, strict=True) if other_version == version)

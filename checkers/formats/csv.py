@@ -51,8 +51,10 @@ class NumberCells:
             elif type(value) is list and self.first_ambiguous is None and re.search(UNUSUAL_NUMBER, cell):
                 self.first_ambiguous = line, cell
             elif type(value) in (int, float):
-                self.exist, has_point = True, type(value) is int and cell.endswith(".0")
-                is_usual = cell == f"{value}{'.0' * has_point}"
+                self.exist = True
+                has_point = type(value) is int and cell.endswith(".0")
+                usual_spelling = f"{value}.0" if has_point else str(value)
+                is_usual = cell == usual_spelling
                 if type(value) is int and self._integer_styles.setdefault(name, has_point) != has_point:
                     is_usual = False
                 self.first_ambiguous = self.first_ambiguous or (None if is_usual else (line, cell))

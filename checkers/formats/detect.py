@@ -12,6 +12,7 @@ FORMAT_HINT = f"use --format {', '.join(FORMATS[:-1])} or {FORMATS[-1]}"
 MAX_BYTES_BEFORE_OPERATION = 1 << 22  # how far to search a log for its first operation
 MAX_HEADER_LINE = 10  # the header of a CSV file must be among this many lines
 BRACKETS = b"[{ \t\r\n"
+# The start of a JSON object, such as `{"type": "` or `{}`.
 JSON_MEMBER = rb'(?s)\{\s*(?:\}|"(?:[^"\\]|\\.)*+"\s*:\s*(?:["\[{\d-]|true|false|null|NaN|Infinity))'
 EDN_START = rb"[{(\[;^]|#[\w:_{^\"<#]"
 JSON_LOG_FIELDS = (b'"message"', b'"logger_name"')

@@ -26,11 +26,13 @@ if TYPE_CHECKING:
 
 STANDARD_INPUT = "-"
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
-GZIP_MAGIC, ZSTD_MAGIC = b"\x1f", b"\x28\xb5\x2f\xfd"  # no text begins with byte 1F
+GZIP_MAGIC = b"\x1f"  # no text begins with this byte
+ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 BLOCK_BYTES = 1 << 18
 MAX_COPIED_BYTES = 1 << 26
 RATIO_EXEMPT_BYTES = 1 << 24  # the ratio limit applies only above this size: small files compress well
-ZSTD_CHUNK, ZSTD_WINDOW = 256, 1 << 27  # bytes
+ZSTD_CHUNK = 256  # bytes
+ZSTD_WINDOW = 1 << 27  # bytes
 HISTORY_FILE_NAMES = ("history.jsonl", "history.edn", "history.txt", "jepsen.log", "history.json")
 COMPRESSION_SUFFIXES = ("", ".gz", ".zst")
 JEPSEN_TEST_FILE = "test.jepsen"
@@ -275,7 +277,8 @@ class _Decompressor(io.RawIOBase):
             if not self._decompress_chunk():
                 return 0
         count = min(len(target), len(self._output))
-        target[:count], self._output = self._output[:count], self._output[count:]
+        target[:count] = self._output[:count]
+        self._output = self._output[count:]
         return count
 
     def _decompress_chunk(self) -> bool:

@@ -11,7 +11,9 @@ from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits, too_deep_message
 from splitbrain.checkers.history.operation import Event, HistoryError
 
+# A string such as `"a"`, a bracket, a word such as `null`, or the quote of a string that does not end in this text.
 TOKEN = rb'(?s)"[^"\\]*+(?:\\.[^"\\]*+)*+"|[\[\]{}]|[^\s,"\[\]{}]+|"'
+# The rest of such a string, for example `a \" b"`.
 STRING_END = rb'(?s)[^"\\]*+(?:\\.[^"\\]*+)*+"'
 EXPECTED_FORMAT = "expected an array of JSON objects, each an event"
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
@@ -77,7 +79,9 @@ class _Splitter:
             token = match[0]
             if not self._depth:
                 if self._handle_top_level_token(token, number):
-                    self._depth, self._object_line, start = 1, number, match.start()
+                    self._depth = 1
+                    self._object_line = number
+                    start = match.start()
             elif token == b'"':
                 self._is_in_string = True
                 break

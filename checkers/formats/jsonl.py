@@ -89,7 +89,8 @@ def _decode_blocks(
         if not block.endswith(b"\n") and _is_complete_line(block[block.rfind(b"\n") + 1 :]):
             block += b"\n"  # many programs write none after the last line
         if not block.endswith(b"\n"):
-            block, tail = block[: block.rfind(b"\n") + 1], number + block.count(b"\n")
+            tail = number + block.count(b"\n")
+            block = block[: block.rfind(b"\n") + 1]
             if truncated_tail == "error":
                 decoder.decode_each_line(block, number)
                 raise HistoryError(
@@ -141,9 +142,10 @@ class _NativeDecoder:
             if not line or line.isspace():
                 continue
             events = self.decode_block(line)
-            for event in (
-                events if len(events) == 1 else self._convert_record(self._decode_record(line, number), number)
-            ):
+            if len(events) != 1:
+                record = self._decode_record(line, number)
+                events = self._convert_record(record, number)
+            for event in events:
                 numbers.append(number)
                 decoded.append(event)
         return numbers, decoded
@@ -186,7 +188,10 @@ class _MappingDecoder(_NativeDecoder):
 
     def decode_block(self, block: bytes) -> Sequence[Event]:
         if self._fields.raw_values and not self._is_raw:
-            self._is_raw, self._known_fields, self._typed = True, 0, None  # the next line makes a new decoder
+            self._is_raw = True
+            # The next line makes a new decoder.
+            self._known_fields = 0
+            self._typed = None
         return super().decode_block(block)
 
     def _convert_record(self, record: dict[str, Any], number: int) -> Sequence[Event]:
@@ -195,10 +200,8 @@ class _MappingDecoder(_NativeDecoder):
         events = fields.to_events(record, number)
         known_fields = len(fields.seen) + len(fields.ignored)
         if fields.are_operations is False and not fields.must_see_every_record and known_fields != self._known_fields:
-            self._known_fields, self._typed = (
-                known_fields,
-                msgspec.json.Decoder(_define_line_type(fields, type(record.get("time")) is str)),
-            )
+            self._known_fields = known_fields
+            self._typed = msgspec.json.Decoder(_define_line_type(fields, type(record.get("time")) is str))
         return events
 
 

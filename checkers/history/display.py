@@ -51,10 +51,17 @@ def _first_items(values: Iterable[object]) -> list[object]:
     return [value for _, value in zip(range(MAX_ITEMS), values, strict=False)]
 
 
+def pluralize(noun: str, count: int) -> str:
+    """Return the noun with an "s", unless the count is 1."""
+    return noun if count == 1 else f"{noun}s"
+
+
 def _join_items(formatted: Iterable[str], count: int) -> str:
     """Join the first MAX_ITEMS formatted items of a collection of size `count`, and say how many are omitted."""
-    first = [item for _, item in zip(range(MAX_ITEMS), formatted, strict=False)]
-    return ", ".join([*first, *([f"... {count - MAX_ITEMS} more"] if count > MAX_ITEMS else [])])
+    shown = [item for _, item in zip(range(MAX_ITEMS), formatted, strict=False)]
+    if count > MAX_ITEMS:
+        shown.append(f"... {count - MAX_ITEMS} more")
+    return ", ".join(shown)
 
 
 def _format_string(value: str) -> str:

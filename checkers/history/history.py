@@ -294,7 +294,8 @@ def _rank_operations(operations: list[Operation]) -> "tuple[list[Operation], Int
             returns[number] = rank
             events.append(~indexes[number])
         else:
-            calls[number], indexes[number] = rank, len(order)
+            calls[number] = rank
+            indexes[number] = len(order)
             events.append(len(order))
             order.append(number)
     replace: Callable[..., Operation] = msgspec.structs.replace

@@ -6,7 +6,9 @@ import msgspec
 
 MEBI = 1 << 20
 MAX_SAFE_DEPTH = 30  # nesting levels that fit within Python's default recursion limit
-FRAMES_PER_LEVEL, BASE_FRAMES = 8, 2000  # recursion needed to check and print a nested value
+# The depth of recursion that is needed to check and print a nested value.
+FRAMES_PER_LEVEL = 8
+BASE_FRAMES = 2000
 
 
 class FileLimits(msgspec.Struct, frozen=True, kw_only=True):

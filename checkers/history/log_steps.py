@@ -2,8 +2,10 @@
 
 WITH_STEPS = ("send", "poll", "txn")
 """The operations whose value may be a list of steps."""
-KEYS, SEEK = "keys", "seek-to-beginning?"
-"""The fields of the value of an `assign` that says whether it seeks. With null, that is unknown."""
+
+# The fields of the value of an `assign` that says whether it seeks. With null, that is unknown.
+KEYS = "keys"
+SEEK = "seek-to-beginning?"
 
 
 def has_log_steps(value: object) -> bool:

@@ -126,7 +126,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, gc=False, repr_omit_d
 
     def __str__(self) -> str:
         """Format the operation for people: `3: cas [1, 2] -> mismatch, saw 4`."""
-        f, value = (self.recorded_as, None) if self.recorded_as else (self.f, self.value)
+        f = self.recorded_as or self.f
+        value = None if self.recorded_as else self.value
         return one_line(f"{self.process}: {f}{format_argument(f, self.key, value)}{format_outcome(self)}")
 
 

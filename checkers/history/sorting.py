@@ -40,7 +40,8 @@ def classify_disorder(recording: Recording, pairs: Pairs) -> Disorder:
     process = recording.process
     last_of = {process[number]: number for number in _event_numbers(pairs)}
     latest_call = latest_return = min(time)
-    busy_until, restarts = -1, False  # the last event of any process seen so far
+    busy_until = -1  # the last event of any process seen so far
+    restarts = False
     for number in _event_numbers(pairs):
         timestamp = time[number]
         if recording.code[number] & TYPE:
@@ -70,9 +71,10 @@ def has_collapsed_times(history: History) -> bool:
     last_start = operations[-1].call_time or 0
     first_end = operations[first].return_time or 0
     last_end = operations[last].return_time or 0
-    shared_times = (first_start == last_start) + (first_end == last_end and first != last)
+    coincidences = (first_start == last_start, first_end == last_end and first != last)
+    has_shared_times = any(coincidences) if len(operations) > 2 else all(coincidences)
     has_two_units = first != last and first_end - last_start > UNIT_RATIO * max(last_end - first_end, first_start, 1)
-    is_damaged = has_two_units or shared_times >= (1 if len(operations) > 2 else 2)
+    is_damaged = has_two_units or has_shared_times
     return last_start <= first_end and is_damaged and len({op.process for op in history}) > 1
 
 
@@ -95,9 +97,11 @@ def _find_time_problem(recording: Recording, pairs: Pairs) -> str:
     """Return why the events cannot be ordered by time, or ""."""
     time = recording.time
     line = recording.line
-    for number in _event_numbers(pairs) if MISSING in time else ():
-        if time[number] == MISSING:
-            return f"{recording.source}:{line[number]}: no time; to be ordered by time, each call and return needs one"
+    if MISSING in time:
+        for number in _event_numbers(pairs):
+            if time[number] == MISSING:
+                where = f"{recording.source}:{line[number]}"
+                return f"{where}: no time; to be ordered by time, each call and return needs one"
     for call, end in _completed_pairs(recording, pairs):
         if time[end] < time[call]:
             advice = "use one clock for both times, or --field end=NAME if another field has the end"
@@ -164,10 +168,12 @@ class TimeOrder:
         time = self._recording.time
         line = self._recording.line
         process = self._recording.process
+
         pairs = zip(self._pairs.calls, self._pairs.ends, strict=True)
         events: dict[object, tuple[int, int]] = {(process[c], line[c], time[c]): (c, end) for c, end in pairs}
         tied = (number for tie in self._ties.values() for numbers in tie.values() for number in numbers)
         position = {number: position for position, number in enumerate(tied)}
+
         required = {}
         for witness in witnesses:
             called: dict[int, dict[int, int]] = defaultdict(dict)
@@ -239,8 +245,12 @@ def _find_ties(recording: Recording, pairs: Pairs) -> dict[int, dict[int, list[i
     for call in tied:
         if process[call] not in shared:
             ties[time[call]][process[call]] = []
-    for call in interruptible(calls) if ties else ():
-        for number in (call, end_of[call]) if call in end_of else (call,):
+    if not ties:
+        return ties
+
+    for call in interruptible(calls):
+        events = (call, end_of[call]) if call in end_of else (call,)
+        for number in events:
             if process[call] in ties.get(time[number], ()):
                 ties[time[number]][process[call]].append(number)
     return ties

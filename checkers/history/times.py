@@ -46,7 +46,12 @@ class TimeFormatter:
             start >= MIN_WALL_CLOCK_NS if self._in_ms else abs(last) >= MIN_NANOSECOND_SPAN or any(map(_is_float, ends))
         )
         self._start = start if is_wall_clock else 0
-        self.unit = ", times in ms" if self._in_ms else "" if self._has_times else ", by line"
+        if self._in_ms:
+            self.unit = ", times in ms"
+        elif self._has_times:
+            self.unit = ""
+        else:
+            self.unit = ", by line"
         self.suffix = " ms" if self._in_ms else ""
 
     def format_call(self, operation: Operation) -> str:

@@ -14,13 +14,14 @@ from splitbrain.checkers.history.operation import MISSING, Event
 NUMBERS = (int, float)
 MAX_TIME = 1 << 62
 NS_PER_SECOND = 10**9
+# For example `2026-07-01T10:00:00.010Z` or `2026-07-01 10:00:00.01 +0200 CEST m=+0.5`.
 DATE = (
     r"(?a)(\d{4}[-/]?\d\d[-/]?\d\d[Tt ]\d\d:?\d\d:?\d\d)(?:[.,](\d+))? ?([Zz]|UTC|GMT|[+-]\d\d(?::?\d\d)?)?"
     r"(?:(?<=[+-]\d{4}) [-+\w]+(?: m=[-+.\d]+)?)?"  # Go adds the name of the zone and a monotonic clock
 )
-TIME_OF_DAY = r"(?a)([01]?\d|2[0-3]):([0-5]\d):([0-5]\d)(?:[.,](\d+))?"
-NUMBER = r"(?a)-?\d{1,19}([.,]\d+)?([eE][+-]?\d\d?)?"
-DURATION = r"(?a)(\d{1,19})(?:\.(\d+))? ?(ns|us|\u00b5s|ms|s)"
+TIME_OF_DAY = r"(?a)([01]?\d|2[0-3]):([0-5]\d):([0-5]\d)(?:[.,](\d+))?"  # such as 9:30:00.125
+NUMBER = r"(?a)-?\d{1,19}([.,]\d+)?([eE][+-]?\d\d?)?"  # such as 12,5 or 1.7e9
+DURATION = r"(?a)(\d{1,19})(?:\.(\d+))? ?(ns|us|\u00b5s|ms|s)"  # such as 1.5ms
 UNIT_DIGITS = {"ns": 0, "us": 3, "\u00b5s": 3, "ms": 6, "s": 9}
 EXPECTED_TIME_FORMAT = "a time must be a number, or a date such as 2026-07-01T10:00:00.010Z"
 

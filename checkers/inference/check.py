@@ -249,7 +249,8 @@ class ModelCheck(Struct, frozen=True):
         else:
             name = "revision-register" if has_versions else name  # the weaker meaning of versions
             model = models.bank(initial, overdrafts=True) if self.negative_balances else models.get(name, initial)
-            history, model = apply_meanings(history, model, self.results) if self.results else (history, model)
+            if self.results:
+                history, model = apply_meanings(history, model, self.results)
             result = check(
                 history,
                 model,

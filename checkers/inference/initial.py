@@ -150,7 +150,11 @@ def candidate_initial_values(history: History, recorded: History | None = None) 
     appended = [str(op.value) for op in early if op.f == "append"]
     values = [value for op in early for value in _infer_initial_values(op, appended)]
     for op in takewhile(lambda op: op.call_rank < end, recorded or ()):
-        values += None, *(_strip_suffixes(op.result, appended) if isinstance(op.result, str) else [op.result])
+        values.append(None)
+        if isinstance(op.result, str):
+            values.extend(_strip_suffixes(op.result, appended))
+        else:
+            values.append(op.result)
     return [*dict.fromkeys(values), UNOBSERVED_VALUE]
 
 

@@ -24,7 +24,10 @@ from splitbrain.checkers.models.replies.normalize import DELETES
 from splitbrain.checkers.result import Verdict
 
 UPDATE_NAMES = UPDATES | DELETES | {"cas", "transfer"}
-STEPS, STEPS_PER_OPERATION = 200_000, 200  # to try one meaning
+# The budget for trying one meaning.
+STEPS = 200_000
+STEPS_PER_OPERATION = 200
+
 EMPTY_REPLIES = ("", (), Map({}))  # such as the zero values of Go
 
 
@@ -45,13 +48,13 @@ def resolve_names(check: ModelCheck) -> dict[str, str]:
     The user may write a name before or after `--rename`, in any case, or as one of its synonyms.
     """
     history = check.loaded.history
-    renames = check.loaded.conventions.renames
     updates = {op.f for op in history.columns.examples} & UPDATE_NAMES if check.results else set()
     resolved: dict[str, str] = {}
     for name, meaning in check.results.items():
         if check.consistency == EVENTUAL:
             raise ModelError(f"--result {name}={meaning}: results are not checked with --consistency eventual; omit it")
-        f = (name if name in updates else renames.get(name, name)).lower()
+        renamed = name if name in updates else check.loaded.conventions.renames.get(name, name)
+        f = renamed.lower()
         groups = (names for names in (OVERWRITES, DELETES) if f in names and f not in updates)
         synonyms = next(groups, frozenset({f}))
         if not updates & synonyms:
@@ -116,8 +119,11 @@ def _collect_replies(check: ModelCheck, model: str) -> dict[str, _Replies]:
     may_echo_totals = model == "counter" and fields.get("result") not in (None, fields.get("value"))
     if isinstance(operations, RecordedOperations) and not may_echo_totals:
         names = set(filter(operations.has_own_results, names))
+    if not names:
+        return {}
+
     replies: dict[str, _Replies] = defaultdict(_Replies)
-    for op in iter_outlines(operations) if names else ():
+    for op in iter_outlines(operations):
         if op.status == "ok" and op.f in names:
             reply = replies[op.f]
             reply.all.add(op.result)
@@ -139,12 +145,16 @@ def _list_alternative_meanings(f: str, reply: _Replies, model: str) -> list[str]
     """Return the meanings under which an update may have had another effect than the model assumed."""
     possible = meanings.MEANINGS_BY_MODEL.get(model, ())
     has_values = not all(type(result) is Boolean for result in reply.own)
-    counts_rows = 0 in reply.own and (reply.all == {0, 1} or (f == "cas" and reply.all == {0}))
-    alternatives = [meanings.STATUS] if counts_rows else []
     if model == "counter":
+        alternatives = [meanings.PREVIOUS] if has_values else []
         # If every `add 1` returns 1, that is what lost updates look like.
         is_acknowledged = len(reply.all) == 1 and _is_success_code(*reply.all) and not reply.always_equals_argument
-        return [meanings.PREVIOUS] * has_values + [meanings.IGNORE] * is_acknowledged
+        if is_acknowledged:
+            alternatives.append(meanings.IGNORE)
+        return alternatives
+
+    counts_rows = 0 in reply.own and (reply.all == {0, 1} or (f == "cas" and reply.all == {0}))
+    alternatives = [meanings.STATUS] if counts_rows else []
     if f == "cas" and has_values:
         alternatives += meanings.PREVIOUS, meanings.CURRENT
     elif f != "cas" and FALSE in reply.own:
@@ -154,8 +164,10 @@ def _list_alternative_meanings(f: str, reply: _Replies, model: str) -> list[str]
 
 def _may_be_stuck(f: str, reply: _Replies, model: str) -> bool:
     """Return whether the one result of these updates could also be a value or a "was absent" that never changes."""
-    suspects = [0, 1, "", *([TRUE] if model == "set" or f in DELETES else [])]
-    return model != "counter" and len(reply.all) == 1 and reply.all <= {*suspects}
+    suspects: set[object] = {0, 1, ""}
+    if model == "set" or f in DELETES:
+        suspects.add(TRUE)
+    return model != "counter" and len(reply.all) == 1 and reply.all <= suspects
 
 
 def _says_more_than_success(history: History, f: str, reply: _Replies, model: str) -> bool:
@@ -167,7 +179,7 @@ def _says_more_than_success(history: History, f: str, reply: _Replies, model: st
     others = {result for result in reply.own if not _is_status(result)}
     if not others or (f == "cas" and others <= {0, 1} and (1 in others or TRUE in reply.own)):  # a count of rows
         return False
-    (constant, *more) = reply.all
+    constant, *more = reply.all
     if more:
         return True
     if type(constant) is int:

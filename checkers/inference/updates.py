@@ -16,9 +16,14 @@ from splitbrain.checkers.history.values import FALSE, TRUE, freeze
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State
 from splitbrain.checkers.models.replies.normalize import DELETES, REFUSAL_PATTERN, normalize_history, replace_operations
 
-PREVIOUS, CURRENT, ABSENT, PRESENT, SIZE, STATUS, IGNORE = MEANINGS = (
-    *("previous", "current", "absent", "present", "size", "status", "ignore"),
-)
+PREVIOUS = "previous"
+CURRENT = "current"
+ABSENT = "absent"
+PRESENT = "present"
+SIZE = "size"
+STATUS = "status"
+IGNORE = "ignore"
+MEANINGS = (PREVIOUS, CURRENT, ABSENT, PRESENT, SIZE, STATUS, IGNORE)
 DESCRIPTIONS: Final = {
     PREVIOUS: "the previous value",
     CURRENT: "the value afterwards",
@@ -101,7 +106,8 @@ def _extend_model(model: Model, meanings: Mapping[str, str], model_names: Mappin
             return model.step(state, replace(op, f=model_names[op.f]) if model_names[op.f] != op.f else op)
         meaning = meanings[op.f]
         is_blank = op.value is None or (op.f in DELETES and model.name != "set")
-        value = ("" if model.name == "kv" else None) if is_blank else op.value
+        blank = "" if model.name == "kv" else None
+        value = blank if is_blank else op.value
         update = Operation(
             f=model_names[op.f], value=value, status=op.status, version=op.version, actual=op.actual, call_time=0
         )
@@ -150,5 +156,10 @@ def _is_right_result(model: Model, meaning: str, op: Operation, before: State, a
         return freeze(result) == freeze(old if meaning == PREVIOUS else new)
     if meaning == SIZE:
         return isinstance(new, str | tuple | frozenset) and str(op.result) == str(len(new))
-    was_present = op.value in old if model.name == "set" else old not in (None, "" if model.name == "kv" else None)
+    if model.name == "set":
+        was_present = op.value in old
+    elif model.name == "kv":
+        was_present = old not in (None, "")
+    else:
+        was_present = old is not None
     return bool(op.result == (was_present == (meaning == PRESENT)))

@@ -128,7 +128,8 @@ class KeyDecisions:
         if self._shared_search:
             yield from self._iterate_shared_search(self._shared_search, skipped_keys)
             return
-        for part in self._history.by_key() if self._model.splits_keys else [self._history]:
+        parts = self._history.by_key() if self._model.splits_keys else [self._history]
+        for part in parts:
             yield part, decide(part, self._model, self._engine, self._meter)
 
     def _iterate_shared_search(self, search: "FrontierSearch", first: int) -> Iterator[tuple[History, Decision]]:
@@ -188,7 +189,8 @@ def verify_batch(decisions: KeyDecisions, model: Model) -> ValidKeys | None:
     batch = decisions.decide_leading_keys(MIN_BATCH_KEYS) if isinstance(model.step, BuiltInStep) else None
     if batch is None:
         return None
-    (keys, decision), split = batch, decisions.split
+    keys, decision = batch
+    split = decisions.split
     with suppress(BudgetExceededError):  # a later key that is not linearizable can still be confirmed
         indexes = split.places(0, keys)
         all_relevant = find_relevant_indexes(split.whole, model)

@@ -23,7 +23,10 @@ def decide(history: History, model: Model, meter: Meter) -> Decision | None:
     state, step = make_in_place_step(model)
     order: list[int] = []
     for code in history.columns.events:
-        if code >= 0 or not observes(operation := operations[~code]):
+        if code >= 0:
+            continue
+        operation = operations[~code]
+        if not observes(operation):
             continue
         if not meter.spend():
             return Decision(Answer.OUT_OF_BUDGET, NAME, progress=f"{len(order)} operations in order of completion")

@@ -203,11 +203,16 @@ def _run_engines(problem: Problem, name: str) -> Decision:
     """
     if not problem.history.columns.events:
         return Decision(Answer.LINEARIZABLE, "walk", "there is nothing to order")
-    for engine in ENGINES_IN_ORDER if name == "auto" else (WING_GONG, *ENGINES_IN_ORDER):
-        if engine.applies(problem) if name == "auto" else engine.name == name:
-            decision = engine.decide(problem)
-            if decision is not None:
-                return replace(decision, why=decision.why or (engine.why if name == "auto" else WING_GONG.why))
+    is_automatic = name == "auto"
+    if is_automatic:
+        engines = (engine for engine in ENGINES_IN_ORDER if engine.applies(problem))
+    else:
+        engines = (engine for engine in (WING_GONG, *ENGINES_IN_ORDER) if engine.name == name)
+    for engine in engines:
+        decision = engine.decide(problem)
+        if decision is not None:
+            default_why = engine.why if is_automatic else WING_GONG.why
+            return replace(decision, why=decision.why or default_why)
     raise NotApplicableError(NOT_APPLICABLE)
 
 

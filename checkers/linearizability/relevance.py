@@ -29,8 +29,10 @@ def find_relevant_indexes(history: History, model: Model) -> Sequence[int]:
         examples = columns.kinds
         example_of = columns.kind
     else:
-        # These outcomes always matter to a built-in data type, which saves most calls.
-        relevant_statuses = () if not model.datatype else ("ok",) if model.reads else ("ok", "info")
+        relevant_statuses: tuple[str, ...] = ()
+        if model.datatype:
+            # These outcomes always matter to a built-in data type, which saves most calls.
+            relevant_statuses = ("ok",) if model.reads else ("ok", "info")
         indexes = array(
             "q", [n for n, op in enumerate(operations) if op.status in relevant_statuses or model.is_relevant(op)]
         )

@@ -14,7 +14,8 @@ from splitbrain.checkers.violation import Violation
 def format_invalid_reason(violation: Violation, keys: str = "") -> str:
     """Return the `reason` of an invalid result. `keys` is a sentence that says how many keys are invalid."""
     is_about_order = isinstance(violation.judge.step, UserStep) or claims_linearizability(violation.judge.name)
-    return f"{'not linearizable. ' * is_about_order}{violation.statement}{keys}"
+    reason = f"{violation.statement}{keys}"
+    return f"not linearizable. {reason}" if is_about_order else reason
 
 
 def combine_results(results: Sequence[Result], keys: int, history: History, first: ValidKeys | None = None) -> Result:

@@ -62,7 +62,8 @@ def is_valid_columnar_witness(
     columns = history.columns
     order = as_words(decision.order)
     returned = make_array(len(history))
-    key, keys = (columns.key, len(columns.keys)) if by_key else (make_array(len(history)), 1)
+    key = columns.key if by_key else make_array(len(history))
+    keys = len(columns.keys) if by_key else 1
     if not respects_real_time(order, as_words(relevant), columns.events, key, keys, returned):
         return False
     if decision.rows and is_compiled("replay"):  # in plain Python, the model's step is faster

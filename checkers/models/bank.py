@@ -47,11 +47,10 @@ def bank(initial: object = None, *, overdrafts: bool = False) -> Model:
     the total. No balance may be negative, unless `overdrafts` is true.
     """
     start = freeze_initial("bank", initial)
-    total = (
-        None
-        if start is None
-        else sum_balances((start,) if isinstance(start, int | float | Decimal) else start, overdrafts=True)
-    )
+    total = None
+    if start is not None:
+        balances = (start,) if isinstance(start, int | float | Decimal) else start
+        total = sum_balances(balances, overdrafts=True)
     if isinstance(total, str):
         raise ModelError(f"model bank: the initial value must be the total or all balances: {total}")
 

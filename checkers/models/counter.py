@@ -125,8 +125,8 @@ def _out_of_bounds_finder(initial: int) -> FindAnomaly:
             low = initial + returned_positive + called_negative
             high = initial + called_positive + returned_negative
             if op.f == "add":  # its own addition counts in full
-                low = low + max(0, op.value)
-                high = high + min(0, op.value)
+                low += max(0, op.value)
+                high += min(0, op.value)
             is_integer = type(op.result) is int
             if not (low <= op.result <= high if is_integer else type(op.result) not in PLAIN):
                 return _build_out_of_bounds_anomaly(op, low, high, adds)

@@ -38,7 +38,9 @@ _return_rank = attrgetter("operation.return_rank")
 
 def as_items(value: State) -> tuple[State, ...]:
     """Return the elements of a list. Null counts as the empty list, and any other value as a one-element list."""
-    return value if isinstance(value, tuple) else () if value is None else (value,)
+    if isinstance(value, tuple):
+        return value
+    return () if value is None else (value,)
 
 
 def as_elements(value: State) -> frozenset[State]:

@@ -84,7 +84,8 @@ def reentrant_lock(initial: object = None) -> Model:
 def _reentrant_step(state: State, operation: Operation) -> State | Illegal:
     """Step a state of (holder, number of acquisitions not yet released), which is (None, 0) if the lock is free."""
     assert isinstance(state, tuple)
-    (holder, count), owner = state, owner_of(operation)
+    holder, count = state
+    owner = owner_of(operation)
     if operation.f == "acquire":
         return (owner, count + 1) if holder in (None, owner) else ILLEGAL
     if holder != owner:
@@ -151,9 +152,12 @@ def _fenced_step(state: State, operation: Operation) -> State | Illegal:
     ILLEGAL for a release by a non-holder, or a token that neither increases nor is that of the holder.
     """
     assert isinstance(state, tuple)
-    (holder, newest, count), owner = state, owner_of(operation)
+    holder, newest, count = state
+    owner = owner_of(operation)
     if operation.f == "release":
-        return ILLEGAL if holder != owner else (owner, newest, count - 1) if count > 1 else (None, newest, 0)
+        if holder != owner:
+            return ILLEGAL
+        return (owner, newest, count - 1) if count > 1 else (None, newest, 0)
     token = reported_token(operation)
     if token is None:  # an indeterminate one that was nested can as well follow the release of the others
         return owner, newest, 0
@@ -191,7 +195,8 @@ def parse_token(reply: object) -> int | None:
     if isinstance(reply, tuple):
         tokens = [token for token in map(parse_token, reply) if token is not None]
         return tokens[0] if len(tokens) == 1 else None
-    return token if type(token := as_integer(reply)) is int else None
+    token = as_integer(reply)
+    return token if type(token) is int else None
 
 
 def _needs_token_parsing(op: Operation) -> bool:

@@ -67,7 +67,9 @@ def multi_register(initial: object = None) -> Model:
     `initial` gives the starting values, also as pairs. A register that is not in `initial` starts as null. Any list of
     pairs can also be written as a map, such as `{"x": 1}`.
     """
-    pairs = [*initial.items()] if isinstance(initial, Mapping) else [] if initial is None else initial
+    if initial is None:
+        initial = {}
+    pairs = [*initial.items()] if isinstance(initial, Mapping) else initial
     frozen = freeze_initial("multi-register", pairs)
     if not are_pairs(frozen):
         raise ModelError(f"model multi-register: the initial value must be a map of names to values, not {initial!r}")

@@ -65,7 +65,9 @@ def _explain_vacuity(history: History) -> str:
     inserted: dict[object, int] = {}
     has_missed = False
     for op in history:
-        for action, group, value in parse_predicate_steps(op) if op.status == "ok" else ():
+        if op.status != "ok":
+            continue
+        for action, group, value in parse_predicate_steps(op):
             first = inserted.get((op.key, group), NEVER)
             if action != "r":
                 inserted[op.key, group] = min(first, op.return_rank)
@@ -73,7 +75,9 @@ def _explain_vacuity(history: History) -> str:
                 return ""
             else:
                 has_missed |= first < op.call_rank
-    return "no select returned a row, even after an insert was acknowledged; check the client's query" * has_missed
+    if has_missed:
+        return "no select returned a row, even after an insert was acknowledged; check the client's query"
+    return ""
 
 
 class _PredicateSchema(TransactionSchema):

@@ -96,14 +96,16 @@ def _queue_step(values: Values, operation: Operation) -> State | Illegal:
     """Return the FIFO queue after the operation, or ILLEGAL if a dequeue did not return the oldest value."""
     if operation.f == "enqueue":
         return (*values, operation.value)
-    return values[1:] if can_return(operation, values[0] if values else None) else ILLEGAL
+    first = values[0] if values else None
+    return values[1:] if can_return(operation, first) else ILLEGAL
 
 
 def _stack_step(values: Values, operation: Operation) -> State | Illegal:
     """Return the stack after the operation, or ILLEGAL if a pop did not return the newest value."""
     if operation.f == "push":
         return (*values, operation.value)
-    return values[:-1] if can_return(operation, values[-1] if values else None) else ILLEGAL
+    last = values[-1] if values else None
+    return values[:-1] if can_return(operation, last) else ILLEGAL
 
 
 def _priority_step(values: Values, operation: Operation) -> State | Illegal:

@@ -268,7 +268,8 @@ def may_be_counts(operations: Iterable[Operation]) -> bool:
     update_counts: Counter[Key] = Counter()
     highest: dict[Key, int] = {}
     for op in interruptible(operations):
-        update_counts[op.key] += is_update(op)
+        if is_update(op):
+            update_counts[op.key] += 1
         if op.version is not None:
             highest[op.key] = max(op.version, highest.get(op.key, 0))
     return all(version <= update_counts[key] for key, version in highest.items())
@@ -289,7 +290,7 @@ def _make_step(register_step: Step, start: State) -> Step:
             return ILLEGAL
         if is_update(operation) and after == start:  # the key may have been deleted, which can reset its version
             return after, NO_VERSION
-        min_version = version + is_update(operation)
+        min_version = version + 1 if is_update(operation) else version
         reported = binding_version(operation, start)
         if reported is None:
             return after, min_version
@@ -311,7 +312,8 @@ def _order_by_version(start: State) -> Callable[[Sequence[Operation]], list[Oper
         def sort_key(op: Operation) -> int:
             version = binding_version(op, start)
             version = version_of.get(value_after(op), NO_VERSION) if version is None else version
-            return 2 * version + (not is_update(op))
+            # An update sorts just before the other operations that have its version.
+            return 2 * version if is_update(op) else 2 * version + 1
 
         known = [
             op

@@ -49,7 +49,9 @@ class Schema:
         """Return the values that an operation writes, or tries to write."""
         if op.f == "cas" and isinstance(op.value, tuple):
             return op.value[1:2]
-        return (str(op.value) if op.f == "append" else op.value,) if op.f in UPDATES else ()
+        if op.f not in UPDATES:
+            return ()
+        return (str(op.value),) if op.f == "append" else (op.value,)
 
     def list_initial_values(self, state: Any) -> Iterable[object]:  # noqa: ANN401 - each model has its own type of state
         """Return the values in an initial state that is a tuple or a set."""

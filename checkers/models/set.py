@@ -294,7 +294,8 @@ def _find_presence_intervals(changes: Iterable[Operation], initial: frozenset[Ha
     adds: dict[Hashable, list[Operation]] = {}
     removes: dict[Hashable, list[Operation]] = {}
     for op in interruptible(changes):
-        (adds if op.f == "add" else removes).setdefault(op.value, []).append(op)
+        by_value = adds if op.f == "add" else removes
+        by_value.setdefault(op.value, []).append(op)
     intervals = []
     for element in initial:
         end = min((op.call_rank for op in removes.get(element, ())), default=NEVER)
@@ -450,15 +451,19 @@ class _ElementHistory(Struct, gc=False):
     @property
     def is_unique(self) -> bool:
         """Whether the element is inserted at most once, counting the initial state, and removed at most once."""
-        return self.is_initial + len(self.adds) <= 1 and len(self.removes) <= 1
+        insertion_count = len(self.adds) + 1 if self.is_initial else len(self.adds)
+        return insertion_count <= 1 and len(self.removes) <= 1
 
     def presence_intervals(self) -> list[tuple[int, int]]:
         """Return the shortest interval of presence for each feasible order: remove after add, and remove before add."""
         adds = self.adds
         removes = self.removes
         hits = self.hits
-        earliest = -1 if self.is_initial else adds[0].call_rank if adds else NEVER
-        start = -1 if self.is_initial else min(map(_return_rank, adds + hits), default=NEVER)
+        if self.is_initial:
+            earliest = start = -1
+        else:
+            earliest = adds[0].call_rank if adds else NEVER
+            start = min(map(_return_rank, adds + hits), default=NEVER)
         if start < earliest:
             return []
         if not removes:
@@ -495,13 +500,16 @@ def _group_by_element(operations: Sequence[Operation], initial: frozenset[Hashab
             continue
         element = by_element.get(op.value) or by_element.setdefault(op.value, _ElementHistory(op.value in initial))
         if op.f != "contains":
-            (element.adds if op.f == "add" else element.removes).append(op)
+            updates = element.adds if op.f == "add" else element.removes
+            updates.append(op)
         elif op.returned and op.result in (True, False):
-            (element.hits if op.result else element.misses).append(op)
+            observations = element.hits if op.result else element.misses
+            observations.append(op)
     for read in _successful_reads(operations)[-1:]:
         members = as_elements(read.result)
         for name, element in interruptible(by_element.items()):
-            (element.hits if name in members else element.misses).append(read)
+            observations = element.hits if name in members else element.misses
+            observations.append(read)
     return by_element
 
 

@@ -39,7 +39,9 @@ class TransactionStep(NamedTuple):
 def parse_transaction(operation: Operation, are_lists: bool) -> list[TransactionStep]:
     """Return the steps of a transaction, with what it read if it succeeded. Raises ModelError."""
     steps = steps_with_raw_reads(operation, are_lists)
-    return [normalize_list_read(step) if step.action == "r" else step for step in steps] if are_lists else steps
+    if not are_lists:
+        return steps
+    return [normalize_list_read(step) if step.action == "r" else step for step in steps]
 
 
 def steps_with_raw_reads(operation: Operation, are_lists: bool, actions: Actions = _ACTIONS) -> list[TransactionStep]:

@@ -32,7 +32,8 @@ def _step(issued: State, operation: Operation) -> State | Illegal:
         return ILLEGAL
     newest = frozenset({operation.result})
     while issued and len(issued[-1]) <= len(newest):
-        issued, newest = issued[:-1], newest | issued[-1]
+        newest |= issued[-1]
+        issued = issued[:-1]
     return (*issued, newest)
 
 

@@ -7,7 +7,7 @@ from pathlib import PurePath
 from typing import NamedTuple
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.display import format_key, one_line
+from splitbrain.checkers.history.display import format_key, one_line, pluralize
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.properties import eventual, log, total_queue
@@ -92,7 +92,7 @@ def check_properties(history: History, model: Model, all_keys: bool) -> Result:
         key, reason = undecided[0]
         reason = reason if key is None else f"key {format_key(key)}: {reason}"
         return result(verdict=Verdict.UNKNOWN, reason=one_line(reason))
-    return result(verdict=Verdict.VALID, reason=f"{claim} ({size} operation{'s' * (size != 1)})")
+    return result(verdict=Verdict.VALID, reason=f"{claim} ({size} {pluralize('operation', size)})")
 
 
 def _build_violation(contradiction: Contradiction, history: History, model: Model) -> Violation:

@@ -48,11 +48,14 @@ def find_counter_violations(history: History, model: Model) -> Iterator[Finding 
 def _find_violations(
     history: History, model: Model, make_check: Callable[[_Object], _CheckRead]
 ) -> Iterator[Finding | Caveat]:
+    if not history:
+        return
+
     marked = sum(op.recorded_as == FINAL_READ for op in history)
     checked = 0
     # A process that crashed never came to its final read.
     crashed = {process for process, op in {op.process: op for op in history}.items() if op.status == "info"}
-    for part in history.by_key() if history else ():
+    for part in history.by_key():
         operations = list(part)
         key = part.columns.keys[0]
         adds = [op for op in operations if op.f == "add"]
@@ -91,11 +94,12 @@ def _make_set_check(subject: _Object) -> _CheckRead:
     attempted = initial | {op.value for op in adds}
     known: dict[object, Operation] = {op.value: op for op in adds if op.status == "ok"}
     unconfirmed = {op.value for op in adds if op.status == "info"} - known.keys()
-    for read in sorted(reads, key=lambda op: op.return_rank) if unconfirmed else ():
-        elements = as_elements(read.result)
-        check_deadline(len(elements))
-        known |= dict.fromkeys(unconfirmed & elements, read)
-        unconfirmed -= elements
+    if unconfirmed:
+        for read in sorted(reads, key=lambda op: op.return_rank):
+            elements = as_elements(read.result)
+            check_deadline(len(elements))
+            known |= dict.fromkeys(unconfirmed & elements, read)
+            unconfirmed -= elements
 
     def check_read(read: Operation) -> Finding | None:
         if not isinstance(read.result, tuple | frozenset | None):

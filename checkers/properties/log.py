@@ -65,8 +65,9 @@ def _find_commit_proofs(logs: Logs) -> dict[int, Poll]:
     proofs: dict[int, Poll] = {}
     for log in interruptible(logs.by_key.values()):
         senders = {append.value: append.index for append in log.appends if append.status == "info"}
-        for poll in interruptible(log.polls) if senders else ():
-            proofs |= {senders[value]: poll for _, value in poll.records if value in senders}
+        if senders:
+            for poll in interruptible(log.polls):
+                proofs |= {senders[value]: poll for _, value in poll.records if value in senders}
     return proofs
 
 
@@ -77,11 +78,16 @@ def _has_unpolled_records(log: Log, proofs: dict[int, Poll]) -> bool:
 
 def _find_cycle(history: History, logs: Logs) -> Contradiction | None:
     """Find transactions of which each polled a record of the one before it, so that none can have committed first."""
+    if not logs.mixed:
+        return None
+
     polled: dict[int, dict[int, object]] = {}  # by the indexes of the poller and the sender
-    for log in logs.by_key.values() if logs.mixed else ():
+    for log in logs.by_key.values():
         senders = {a.value: a.index for a in log.appends if a.index in logs.mixed and a.status != "fail"}
         for poll in interruptible(log.polls):
-            for _, value in poll.records if poll.index in logs.mixed else ():
+            if poll.index not in logs.mixed:
+                continue
+            for _, value in poll.records:
                 if value in senders:
                     polled.setdefault(poll.index, {})[senders[value]] = value
     try:
@@ -89,7 +95,7 @@ def _find_cycle(history: History, logs: Logs) -> Contradiction | None:
     except CycleError as error:
         cycle = error.args[1]  # the first and the last are the same
         value = polled[cycle[1]][cycle[0]]
-        (blocked, *others) = (history.operations[i] for i in cycle[1:])
+        blocked, *others = (history.operations[i] for i in cycle[1:])
         relation = "each other's records" if len(others) == 1 else "the records of one another in a cycle"
         sentence = (
             f"process {blocked.process} polled {format_value(value)} of process {others[-1].process}, and "

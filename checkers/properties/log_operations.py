@@ -132,7 +132,8 @@ class Logs:
     def _assign(self, op: Row) -> None:
         """Seek to the beginning, or keep the positions of the keys that stay assigned, as Maelstrom's client does."""
         request = next((value for value in (op.value, op.result) if type(value) in _MAPS and SEEK in value), None)
-        keys, seeks = (op.value, False) if request is None else (request[KEYS], request[SEEK])
+        keys = op.value if request is None else request[KEYS]
+        seeks = False if request is None else request[SEEK]
         last_polls = self._last_polls.pop(op.process, {})
         self._assigned.pop(op.process, None)
         if op.process in self._subscribers:
@@ -144,8 +145,9 @@ class Logs:
         if seeks:
             last_polls = dict.fromkeys(names, Poll(op.index, op.call, op.end, op.status, (), BEGINNING))
         kept = self._last_polls[op.process] = {name: last_polls[name] for name in names if name in last_polls}
-        for poll in kept.values() if seeks is None else ():
-            poll.may_be_rewound = self.has_unknown_seeks = True
+        if seeks is None:
+            for poll in kept.values():
+                poll.may_be_rewound = self.has_unknown_seeks = True
 
     def _add_steps(self, op: Row) -> None:
         steps = op.value
@@ -157,7 +159,8 @@ class Logs:
         for number, step in enumerate(steps):
             reply = replies[number]  # `zip(strict=True)` would take a second for a million operations
             if step[0] in _SEND:
-                (_, key, value), (_, _, sent) = step, reply
+                _, key, value = step
+                _, _, sent = reply
                 offset, echo = (None, sent) if sent == value else sent
                 if echo != value:
                     raise ValueError("the reply is for another value")
@@ -218,7 +221,9 @@ class Logs:
     def _lose_position(self, op: Row, names: Sequence[object] | None) -> None:
         """Record that a poll may have consumed records of these logs, or of any if that is unknown."""
         self._last_polls.pop(op.process, None)
-        for name in (_ANY_LOG,) if names is None else names:
+        if names is None:
+            names = (_ANY_LOG,)
+        for name in names:
             self._unanswered.setdefault(name, op.call)
 
     def _find_log(self, key: Key) -> Log:
@@ -227,7 +232,8 @@ class Logs:
 
 
 def _parse_offset(value: object) -> int:
-    if type(offset := as_integer(value)) is not int:
+    offset = as_integer(value)
+    if type(offset) is not int:
         raise TypeError("no offset")
     return offset
 
@@ -242,7 +248,10 @@ def _pad_replies(steps: Sequence[Any], reported: object) -> Sequence[Any]:
 
 def _name_log(key: object) -> object:
     """Return what identifies the log of a key. In JSON, the key 1 of a send is "1" in the map that a poll returns."""
-    return key if type(key) is str else str(number) if type(number := as_integer(key)) is int else freeze(key)
+    if type(key) is str:
+        return key
+    number = as_integer(key)
+    return str(number) if type(number) is int else freeze(key)
 
 
 def _is_plain(op: Operation) -> bool:

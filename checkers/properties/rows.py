@@ -44,10 +44,12 @@ def list_rows(history: History) -> Iterator[Row]:
     r = operations.recording
     calls = operations.calls
     ends = operations.ends
-    (examples, shape) = operations.shapes
+    examples, shape = operations.shapes
+
     table = r.table
     decode = table.parsed_values if type(table) is UnfrozenTable or type(table) is LazyJsonTable else table.values
     errors = [None, *list(r.errors)[1:]]
+
     columns = (
         map([*r.processes].__getitem__, gather(r.process, calls)),
         map([op.f for op in examples].__getitem__, shape),

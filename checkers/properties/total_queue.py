@@ -18,7 +18,9 @@ from splitbrain.checkers.properties.findings import Contradiction, Finding, Unde
 
 def find_violations(history: History, model: Model) -> Iterator[Finding]:
     """Yield a finding for each queue that is not known to have delivered exactly the values that it was given."""
-    for part in history.by_key() if history else ():
+    if not history:
+        return
+    for part in history.by_key():
         if finding := _check_queue(part, history):
             yield finding
 

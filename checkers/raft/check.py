@@ -81,12 +81,14 @@ class InvariantResult(msgspec.Struct, frozen=True):
 
     def render(self) -> str:
         """Format the violations with their records, then the note. Omits the first heading, which is in `reason`."""
-        rows = [
-            row
-            for violation in self.violations
-            for row in (str(violation), *(f"  {event}" for event in violation.events))
-        ][1:]
-        return "\n".join([*rows, *([self.note] if self.note else [])])
+        rows: list[str] = []
+        for index, violation in enumerate(self.violations):
+            if index > 0:
+                rows.append(str(violation))
+            rows.extend(f"  {event}" for event in violation.events)
+        if self.note:
+            rows.append(self.note)
+        return "\n".join(rows)
 
 
 def check_invariants(directory: Path, nodes: Sequence[str], has_drift: bool = False) -> InvariantResult:

@@ -108,16 +108,20 @@ class Rules:
             node.is_config_lost = False
         node.boot = record.boot
         node.place = record.place
+
         node.term = record.term
         node.vote = record.vote
         node.commit = record.commit
         node.applied = node.snapshot = record.first - 1
+
         node.last = record.index
         node.last_term = record.entry_term
         node.durable_index = record.index
+
         node.config = record.config or node.config
         node.outgoing = record.outgoing
         node.reads = record.reads or "quorum"
+
         if record.vote is not None:
             self._elections.record_vote(node, record.term, record.vote, record)
         if record.entry_term is not None:

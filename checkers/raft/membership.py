@@ -28,7 +28,8 @@ class Membership:
         else:
             self.check_voters(node, record)
         node.earlier_voters.append((record.time_ns, (node.config, node.outgoing)))
-        node.config_index, node.config, node.outgoing = record.index, *voters
+        node.config_index = record.index
+        node.config, node.outgoing = voters
         node.is_config_lost = False
 
     def check_voters(self, node: NodeState, record: Record) -> None:

@@ -90,7 +90,9 @@ class StateMachines:
         if record.last > index:
             facts = {"node": node.name, "last": record.last, "entry": index}
             self._cluster.report(Finding.CONFLICT_WITH_SNAPSHOT, (node.place, record.place), **facts)
-        node.last, node.last_term, node.durable_index = index, term, min(node.durable_index, index)
+        node.last = index
+        node.last_term = term
+        node.durable_index = min(node.durable_index, index)
 
     def reply(self, node: NodeState, record: Record) -> None:
         """Check that a reply, which covers the commands up to `record.index`, was sent only after they were applied.
@@ -145,7 +147,10 @@ class StateMachines:
             self._cluster.report(Finding.READ_TOO_EARLY, places, node=node.name, term=record.term)
         if self._cluster.has_clock and record.asked_ns is not None:
             before = bisect_left(self._commit_times, record.asked_ns)
-            if before and (commit := self._commits[before - 1]).index > node.applied:
+            if not before:
+                return
+            commit = self._commits[before - 1]
+            if commit.index > node.applied:
                 facts = {"node": node.name, "applied": node.applied, "entry": commit.index}
                 self._cluster.report(Finding.READ_BEFORE_APPLYING, (commit.place, record.place), **facts)
 

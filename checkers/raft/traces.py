@@ -176,7 +176,10 @@ class Traces:
             return self._decoder.decode(line)
         except _DECODE_ERRORS:
             start = line.rfind(b'{"')
-            if start <= 0 or (record := self._decoder.decode(line[start:])).kind != "boot":
+            if start <= 0:
+                raise
+            record = self._decoder.decode(line[start:])
+            if record.kind != "boot":
                 raise
             return record
 

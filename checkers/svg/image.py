@@ -101,12 +101,14 @@ def _draw_value_graph(graph: "nx.DiGraph[str]", edges: Sequence[Edge]) -> Iterat
 
 def _draw_arrow(start: tuple[float, float], end: tuple[float, float], number: int | None) -> str:
     """Return a curved arrow between two nodes. `number` is its position in the cycle, or None if it is not in it."""
-    (x1, y1), (x2, y2) = start, end
+    x1, y1 = start
+    x2, y2 = end
     length = max(1.0, ((x2 - x1) ** 2 + (y2 - y1) ** 2) ** 0.5)
     dx = (x2 - x1) / length
     dy = (y2 - y1) / length
     bend_x = (x1 + x2) / 2 - dy * 30
     bend_y = (y1 + y2) / 2 + dx * 30
+
     css_class = "edge" if number is None else "cycle"
     line = (
         f'<path class="{css_class}" d="M{x1 + dx * NODE_RADIUS:.0f} {y1 + dy * NODE_RADIUS:.0f}'

@@ -169,7 +169,8 @@ def _locate_time(time: float, events: Sequence[tuple[float, float]]) -> float:
     if not events[0][0] < time <= events[-1][0]:
         return LEFT if time <= events[0][0] else WIDTH - RIGHT
     index = bisect_left(events, (time,))
-    (before, left), (after, right) = events[index - 1], events[index]
+    before, left = events[index - 1]
+    after, right = events[index]
     return left + (right - left) * (time - before) / (after - before)
 
 

@@ -69,10 +69,9 @@ class ProofBuilder:
         Only kinds that `checked_level` forbids are included.
         """
         reads = self._transactions.versions.flaw_read
-        others = self._transactions.versions.flaw_other
         for flaw, (name, common_name, weakest) in _FLAWS.items():
             read = int(reads[flaw])
-            other = int(others[flaw])
+            other = int(self._transactions.versions.flaw_other[flaw])
             if read == NONE or (flaw == dependencies.TORN and read == reads[dependencies.REORDERED]):
                 continue
             if not checked_level.implies(weakest):
@@ -191,14 +190,13 @@ class ProofBuilder:
 
     def _explain_misread(self, flaw: int, read: int, write: int) -> str:
         """Explain how a read contradicts a write, for a flaw such as ABORTED or TORN."""
-        values, (_, key, value), writer = (
-            self._get_read_values(read),
-            self._transactions.step(write),
-            self._transactions.owner(write),
-        )
+        values = self._get_read_values(read)
+        _, key, value = self._transactions.step(write)
+        writer = self._transactions.owner(write)
         own_writes = [step.value for step in self._transactions.steps(writer) if step.action != "r" and step.key == key]
         earlier = own_writes[: own_writes.index(value)]
         later = own_writes[own_writes.index(value) + 1 :]
+
         value_text = format_value(value)
         write_text = f"{transaction_name(writer)} {self._write_verb} {format_value(value)}"
         if flaw == dependencies.INTERNAL:
@@ -394,7 +392,10 @@ def _format_step_value(step: TransactionStep, are_lists: bool, around: int | Non
         return format_value(value)
     end = len(value) if around is None else min(around + 2, len(value))
     begin = max(end - 3, 0)
-    return f"[{'..., ' * (begin > 0)}{format_value(value[begin:end])[1:-1]}{', ...' * (end < len(value))}]"
+    shown = format_value(value[begin:end])[1:-1]
+    before = "..., " if begin > 0 else ""
+    after = ", ..." if end < len(value) else ""
+    return f"[{before}{shown}{after}]"
 
 
 def transaction_name(transaction: int) -> str:

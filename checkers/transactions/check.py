@@ -14,6 +14,7 @@ import msgspec
 from splitbrain.checkers.budget import BudgetExceededError, Meter
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.codes import OK
+from splitbrain.checkers.history.display import pluralize
 from splitbrain.checkers.isolation import Isolation, IsolationAnomaly
 from splitbrain.checkers.kernels.c_types import Words
 from splitbrain.checkers.models import Model
@@ -38,7 +39,10 @@ from splitbrain.checkers.transactions.levels import (
 from splitbrain.checkers.transactions.predicates import PredicateProofs, PredicateTransactions
 
 ENGINE = "transactions"
-SEARCH_STEPS, SEARCH_STEPS_PER_TRANSACTION = 1_000_000, 500  # the step budget of the search, for each level
+
+# The budget of the search, for each level.
+SEARCH_STEPS = 1_000_000
+SEARCH_STEPS_PER_TRANSACTION = 500
 _SEARCH_TIME_SHARE = 0.2  # of the remaining time, for a search that does not get the whole budget
 _TRIAL_TIME_SHARE = 0.5  # of a search's time, for the orders in which commits respect real time
 _MORE_TIME_HINT = "a longer time limit may decide it"
@@ -94,7 +98,8 @@ def with_corrupt_read(
     name = hooks_of(model).transaction_model
     requested = parse_level(isolation)
     garbage = explain_corrupt_read(history, name == LIST_APPEND, reply, requested)
-    anomalies = _deduplicate_anomalies([garbage, *(result.isolation.anomalies if result.isolation else ())])
+    others = result.isolation.anomalies if result.isolation else ()
+    anomalies = _deduplicate_anomalies([garbage, *others])
     undecided = [] if requested.necessary else [requested.name]
     levels = Isolation(model=name, level=requested.name, strongest=[], undecided=undecided, anomalies=anomalies)
     return _build_result_without_witness(history, requested, levels, _describe_bounds(requested))
@@ -272,8 +277,13 @@ class _LevelChecker:
             why = self._obstacles.get(requested.sufficient) or _describe_bounds(requested)
             return _build_result_without_witness(history, requested, isolation, why)
         schedule, commits = self._witnesses[level]
-        order = "snapshots and commits" if level.snapshots else "serial order" if level.last_kind == RW else "commits"
-        reason = f"{requested.title}, {len(history)} transaction{'s' * (len(history) != 1)} ({order} replayed)"
+        if level.snapshots:
+            order = "snapshots and commits"
+        elif level.last_kind == RW:
+            order = "serial order"
+        else:
+            order = "commits"
+        reason = f"{requested.title}, {len(history)} {pluralize('transaction', len(history))} ({order} replayed)"
         if requested.name != STRICT_SERIALIZABLE.name:
             reason += f". {isolation.summary}."
         valid = Result(verdict=Verdict.VALID, reason=reason, engine=ENGINE, operations=len(history))

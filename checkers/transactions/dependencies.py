@@ -159,7 +159,7 @@ def scan_table(history: History) -> Table | None:
     if not (is_compiled("transactions") and isinstance(operations, RecordedOperations)):
         return None
     recording = operations.recording
-    texts = operations.recording.table
+    texts = recording.table
     if not isinstance(texts, LazyJsonTable) or recording.key is not None:
         return None
     recorded = json_scan.RecordedColumns(
@@ -174,7 +174,9 @@ def scan_table(history: History) -> Table | None:
         return None
     table.process, _ = renumber(memoryview(table.process))
     table.key, keys = renumber(memoryview(table.key)[:steps])
-    table.keys, table.transaction, table.action = len(keys), table.transaction[:steps], table.action[:steps]
+    table.keys = len(keys)
+    table.transaction = table.transaction[:steps]
+    table.action = table.action[:steps]
     table.values = table.values[: table.first_value[steps]]
     return table
 
@@ -203,7 +205,12 @@ def _build_table(
         except ModelError as error:
             raise ModelError(f"{history.where(operation)}: {error}") from None
         for name, target, value in steps:
-            step_action = WRITE if name != "r" else UNANSWERED if value is UNSET else READ
+            if name != "r":
+                step_action = WRITE
+            elif value is UNSET:
+                step_action = UNANSWERED
+            else:
+                step_action = READ
             if step_action == READ and are_lists:
                 values.extend(map(numbers.__getitem__, value))
             elif step_action != UNANSWERED:

@@ -10,7 +10,9 @@ from splitbrain.checkers.transactions.kernels.dependencies import FREE, NONE, RE
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link, WriteOrder
 
 _EDGES_PER_TRANSACTION = 4  # besides its dependencies
-_BASE_BUDGET, _BUDGET_PER_EDGE = 3_000_000, 20  # edges to follow in the search for a shorter cycle
+# How many edges the search for a shorter cycle may follow.
+_BASE_BUDGET = 3_000_000
+_BUDGET_PER_EDGE = 20
 
 Path = Sequence[int | Link]
 """Edge numbers in the graph, and links that the version order search has assumed."""
@@ -43,8 +45,8 @@ class LevelGraph:
         edges = len(dependencies.kind) + _EDGES_PER_TRANSACTION * count
         spare_barriers = nodes
         if commits_in_real_time_order:
-            nodes = nodes + width * count
-            edges = edges + _EDGES_PER_TRANSACTION * count
+            nodes += width * count
+            edges += _EDGES_PER_TRANSACTION * count
         self.edges = graph.Graph(width, make_array(nodes, NONE), *(make_array(edges) for _ in range(3)))
         edge = graph.add_dependencies(self.edges, table, dependencies, level.last_kind)
         if level.time != NONE:
@@ -101,11 +103,13 @@ class LevelGraph:
         """Replay `order`, and return its schedule and its commits. Raises AssertionError if it contradicts a reply."""
         table = self.transactions.table
         versions = self.transactions.versions
+
         events = make_array(2 * len(table.status))
         commits = make_array(len(table.status))
         count = schedule.fill_schedule(self.order, self.edges.width, versions.committed, events, commits)
         events = events[: 2 * count]
         commits = commits[:count]
+
         if self.level.last_kind == RW:
             explains = schedule.verify_snapshot_reads(table, events)
         elif self.level.last_kind == WR:

@@ -36,8 +36,10 @@ class PredicateTransactions(Transactions):
         """The rows of each group. All have the row UNSET, which stays absent, so that every select leaves a step."""
         rows: dict[object, dict[State, None]] = defaultdict(lambda: {UNSET: None})
         for op in self.history:
+            if op.status == "fail":
+                continue
             with suppress(ModelError):  # it is raised again, with its location, when the table is built
-                for action, group, row in parse_predicate_steps(op) if op.status != "fail" else ():
+                for action, group, row in parse_predicate_steps(op):
                     if action != "r":
                         rows[op.key, group][row] = None
         return rows

@@ -137,7 +137,7 @@ class VersionOrderSearch:
     def _is_in_order(self, pair: WriteOrder) -> bool:
         """Return whether the current order of the nodes satisfies all edges that this order of two writes implies."""
         position = self._position
-        (earlier, later) = pair
+        earlier, later = pair
         if position[self._commit_node(earlier)] > position[self._snapshot_node(later)]:
             return False
         return all(
@@ -146,12 +146,12 @@ class VersionOrderSearch:
 
     def _list_implied_edges(self, pair: WriteOrder) -> Iterator[_Edge]:
         """Yield the edges that this order of two writes implies: ww between them, and rw from the first's readers."""
-        (earlier, later), owner, key = pair, self._transaction, self._key[pair[0]]
-        yield (
-            self._commit_node(earlier),
-            self._snapshot_node(later),
-            Link(owner[earlier], owner[later], WW, key, *pair, pair),
-        )
+        earlier, later = pair
+        owner = self._transaction
+        key = self._key[earlier]
+
+        link = Link(owner[earlier], owner[later], WW, key, earlier, later, pair)
+        yield self._commit_node(earlier), self._snapshot_node(later), link
         for read in self._readers[earlier]:
             if owner[read] != owner[later]:
                 link = Link(owner[read], owner[later], RW, key, read, later, pair)
@@ -182,6 +182,7 @@ class VersionOrderSearch:
         kind = self._edge_columns[-1]
         position = self._position
         min_position = self._position[goal]
+
         trail: _Trail = {}
         edges = 0
         certain = deque[tuple[int, int | Link, int]]([(start, NONE, NONE)])
@@ -190,13 +191,19 @@ class VersionOrderSearch:
             node, via, target = certain.popleft() if certain else guessed.popleft()
             if node in trail or position[node] < min_position:
                 continue
-            trail[node], known, assumed = (via, target), self._find_edges_into(node), self._assumed[node]
+            trail[node] = (via, target)
+            known = self._find_edges_into(node)
+            assumed = self._assumed[node]
             edges += len(known) + len(assumed)
             for source, edge in known.items():
-                (certain.appendleft if kind[edge] == FREE else certain.append)((source, edge, node))
+                if kind[edge] == FREE:
+                    certain.appendleft((source, edge, node))
+                else:
+                    certain.append((source, edge, node))
             for source, links in assumed.items():
                 link, reason = next(iter(links.items()))
-                (guessed if reason.guesses else certain).append((source, link, node))
+                queue = guessed if reason.guesses else certain
+                queue.append((source, link, node))
         self._spend(1 + max(len(trail), edges // 8))  # a long transaction may have an edge from every other one
         return trail
 
@@ -209,7 +216,8 @@ class VersionOrderSearch:
         if node not in self._known_into:
             first_edge, next_edge, sources, _ = self._edge_columns
             first_barrier = self._width * len(self._graph.transactions.history)
-            self._known_into[node], edge = {}, first_edge[node]
+            self._known_into[node] = {}
+            edge = first_edge[node]
             while edge != NONE:
                 if sources[edge] < first_barrier or first_edge[sources[edge]] != NONE:
                     self._known_into[node].setdefault(sources[edge], edge)

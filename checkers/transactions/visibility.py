@@ -82,8 +82,9 @@ class AtomicVisibility:
             check_deadline(len(self._key))
             pending: dict[int, list[tuple[int, int, int]]] = {self._key[read]: [] for read in reads}
             writers: set[int] = set()
-            for read in reads if self._binds_earlier_reads else ():
-                self._observe(read, writers, pending)
+            if self._binds_earlier_reads:
+                for read in reads:
+                    self._observe(read, writers, pending)
             for read in reads:
                 key = self._key[read]
                 versions = self._get_versions(read)

@@ -12,16 +12,20 @@ import msgspec
 
 from splitbrain.checkers.history.values import Word
 
+# An escape in a string, such as \u00e9, \101 or \n.
 ESCAPE = r"(?s)\\(u[0-9a-fA-F]{4}|[0-7]{1,3}|.)"
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", '"': '"', "\\": "\\"}
 CHARACTERS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r", "backspace": "\b", "formfeed": "\f"}
+# A character's name, such as u00e9 or o101.
 CHARACTER_CODE = r"u([0-9a-fA-F]{4})|o([0-7]{1,3})"
 LITERALS: dict[str, object] = {"nil": None, "true": True, "false": False}
 NUMBER_START = r"(?a)[+-]?\d"
+# For example 0xFF, 2r1010, 017 (octal), -42 or 42N.
 INTEGER = (
     r"(?a)([+-]?)(?:0[xX](?P<x>[0-9a-fA-F]+)|(?P<radix>[1-9]\d?)[rR](?P<digits>[0-9A-Za-z]+)|0(?P<o>[0-7]+)"
     r"|(?P<d>0|[1-9]\d*))N?"
 )
+# For example -1.5e3 or 2.50M.
 FLOAT = r"(?a)([+-]?\d+(?:\.\d*)?(?:[eE][+-]?\d+)?)(M?)"
 RATIO = r"(?a)([+-]?\d+)/(\d+)"
 SYMBOLIC: dict[str, str] = {"##Inf": "inf", "##-Inf": "-inf"}

@@ -94,16 +94,19 @@ class _BlockParser:
                 line_end = text.find("\n", position) + 1 or len(text)
                 line_text = text[line_start:line_end]
             if found := next(self.reader.read_line(line_text, self._line, position - line_start), None):
-                (line, form), position = found, line_start + self.reader.form_end
+                line, form = found
+                position = line_start + self.reader.form_end
                 yield from singly(self._converter.convert(form, line))
                 self._admit_ignored_fields(form)
             else:
                 position = line_end
-                self._line = self._line + 1
+                self._line += 1
 
     def _admit_ignored_fields(self, form: object) -> None:
         """Let later maps take the fast path if they have the fields that the `FieldMapper` ignored in this one."""
-        for field in form if isinstance(form, dict) else ():
+        if not isinstance(form, dict):
+            return
+        for field in form:
             if field in self._converter.known_fields and type(field) is Word and field.text.startswith(":"):
                 self._field_numbers.setdefault(field.text, len(self._field_numbers))
 

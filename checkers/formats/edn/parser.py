@@ -13,11 +13,15 @@ from splitbrain.checkers.history.operation import HistoryError
 from splitbrain.checkers.history.values import Map, Word, freeze
 
 DELIMITERS = r'\s,;"\[\](){}\\^'
+# White space and comments match no group. Examples of the groups:
+#   open: #{    close: ]         text: "a"        begun: the quote of a string that ends on a later line
+#   atom: :ok   character: \a    prefix: #inst    object: #<Atom@1f: 3>
 TOKEN = (
     r'(?s)[\s,]+|;[^\n]*|(?P<open>#\{|[\[({])|(?P<close>[\])}])|(?P<text>#?"[^"\\]*+(?:\\.[^"\\]*+)*+")|(?P<begun>#?")'
     rf"|(?P<atom>(?:\#[#'])?[^{DELIMITERS}\#][^{DELIMITERS}]*)|(?P<character>\\.[^{DELIMITERS}]*)"
     rf"|(?P<prefix>\#_|\#?\^|\#:?[^\W\d_][^{DELIMITERS}\#]*)|(?P<object>\#<[^<>]*+(?:<[^<>]*+>[^<>]*+)*+>)|(?P<bad>.)"
 )
+# The rest of a string that began on an earlier line, such as `a \" b"`.
 STRING_END = r'(?s)[^"\\]*+(?:\\.[^"\\]*+)*+"'
 CLOSING_BRACKETS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 PAIR_TAG = r"independent|MapEntry$"
@@ -99,26 +103,28 @@ class Reader:
             self._string_pieces.append(piece if end is None else end[0])
             if end is not None:
                 self._add(_parse_quoted("".join(self._string_pieces)))
-                self._string_pieces, self.form_end = [], end.end()
+                self._string_pieces = []
+                self.form_end = end.end()
                 start = self.form_end
                 yield from self._pop_completed_form()
-        for match in re.compile(TOKEN).finditer(piece, start) if not self._string_pieces else ():
-            kind = match.lastgroup
-            if kind is None:
-                continue
-            if len(stack) == self._base_depth:
-                self.form_line = line
-                self.form_length = 0
-            if kind == "begun":
-                self._string_pieces = [piece[match.start() :]]
-                break
-            if kind == "atom" and len(stack) > self._base_depth and not self._prefixes:  # fast path for most tokens
-                stack[-1][1].append(parse_atom(match[0]))
-                continue
-            self._handle_token(kind, match[0])
-            if len(stack) == self._base_depth:
-                self.form_end = match.end()
-                yield from self._pop_completed_form()
+        if not self._string_pieces:
+            for match in re.compile(TOKEN).finditer(piece, start):
+                kind = match.lastgroup
+                if kind is None:
+                    continue
+                if len(stack) == self._base_depth:
+                    self.form_line = line
+                    self.form_length = 0
+                if kind == "begun":
+                    self._string_pieces = [piece[match.start() :]]
+                    break
+                if kind == "atom" and len(stack) > self._base_depth and not self._prefixes:  # fast path for most tokens
+                    stack[-1][1].append(parse_atom(match[0]))
+                    continue
+                self._handle_token(kind, match[0])
+                if len(stack) == self._base_depth:
+                    self.form_end = match.end()
+                    yield from self._pop_completed_form()
         self.form_length = self.form_length + len(piece) if len(stack) > self._base_depth or self._string_pieces else 0
 
     def _pop_completed_form(self) -> Iterator[tuple[int, Any]]:

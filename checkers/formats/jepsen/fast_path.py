@@ -74,9 +74,9 @@ def _parse_text(text: str, number: int, parser: LineParser, fields: FieldMapper)
         if len(events) > 2:
             yield from singly(parser.flush())
             yield range(number + 1, number + len(events) - 1), events[1:-1]
-            number = number + len(events) - 1
+            number += len(events) - 1
             start = text.rfind("\n", 0, scanner.offset - 1) + 1
         else:
-            number = number + 1
+            number += 1
             start = end
     return number

@@ -114,7 +114,9 @@ def _take_invocations(events: NumberedEvents, count: int) -> NumberedEvents:
     """Yield the events, completions too, up to and including invocation number `count`."""
     for pair in events:
         yield pair
-        count -= pair[1].type == "invoke"
+        _, event = pair
+        if event.type == "invoke":
+            count -= 1
         if not count:
             return
 

@@ -36,7 +36,8 @@ def restore_polls(batches: Iterator[Batch], text: NumberedEvents, source: str, t
         restored = list(events)
         for position, event in enumerate(events):
             if not _lacks_reply(event):
-                skipped += event.process != NEMESIS
+                if event.process != NEMESIS:
+                    skipped += 1
                 continue
             other = next(islice(printed, skipped, None), None)
             skipped = 0

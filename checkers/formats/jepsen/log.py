@@ -37,13 +37,19 @@ from splitbrain.checkers.history.limits import FileLimits
 from splitbrain.checkers.history.operation import Event, HistoryError, is_mismatch
 
 LEVEL = r"(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
+# For example `2016-05-01 10:00:00,123{GMT}` or `2016-05-01T10:00:00Z`.
 TIMESTAMP = r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:\{\w+\}|Z|[+-]\d\d:?\d\d)?"
 LOGGER = r"[\w.$/*+!?<>-]+"
+# Each group is the name of the logger in one layout:
+#   of_2015: `INFO  jepsen.util - `
+#   of_2016: `2016-05-01 10:00:00,123 INFO [jepsen worker 0] jepsen.util: `
+#   of_unilog: `INFO [2020-05-01 10:00:00,123] jepsen worker 0 - jepsen.util `
 LOG_PREFIX = (
     rf"\s*(?:(?:{TIMESTAMP}\s+)?{LEVEL}\s+(?:(?P<of_2015>{LOGGER}) - +|\[[^\]]*\] +(?P<of_2016>{LOGGER}): +)"
     rf"|{LEVEL}\s+\[[^\]]*\] [^\t\"]*? - (?P<of_unilog>{LOGGER})(?:$|:? +))"
 )
 OPERATION_LOGGERS = frozenset({"jepsen.util", "jepsen.print"})
+# For example "3\t:invoke\t", anywhere in a line.
 EMBEDDED_OPERATION = r"(?:^|\s)(?:\d+|:nemesis)\t:(?:invoke|ok|fail|info)\t"
 TEST_START = r"Running test\b|Relative time begins now|Worker 0 starting|Test version "
 EXAMPLE_LINE = "INFO\\t[jepsen worker 0] jepsen.util: 0\\t:invoke\\t:read\\tnil"
@@ -85,7 +91,8 @@ class LogParser:
         self._has_newline = raw.endswith(b"\n")
         if raw.isspace():
             return
-        self._is_empty, text = False, raw.decode(errors="surrogateescape").rstrip("\r\n")
+        self._is_empty = False
+        text = raw.decode(errors="surrogateescape").rstrip("\r\n")
         prefix = re.match(LOG_PREFIX, text)
         entry = self._parse_json_line(text) if prefix is None and text.startswith("{") else None
         if prefix is None and entry is None:

@@ -24,6 +24,7 @@ from splitbrain.checkers.history.values import Word
 
 EventBuilder = Callable[[Process, str, str, object, str | None], Event]  # like `build_event`
 OperationFields = tuple[str, Any, str | None]  # f, value and error
+# Both match a line such as `3 :ok :read 5`, with tabs or spaces.
 OPERATION = r"(?s)(\d+|:[^\s:]\S*)(\t| +):(invoke|ok|fail|info)(?:\t| +)(\S.*)"
 LOOKS_LIKE_OPERATION = r"\s*(?:\d+|:nemesis)\s+:(?:invoke|ok|fail|info)\b"
 COMPLETE_VALUE_ENDINGS = (")", "]", "}", '"', "nil", "true", "false")
@@ -42,6 +43,7 @@ def is_fragment(line: bytes) -> bool:
     if line.endswith(b"\n"):
         return False
     try:
+        # For example `3`, `:neme` or `3 :inv`.
         return re.fullmatch(r"(\d+|:[\w-]*)(\s+(:[a-z]*\s*)?)?", line.decode()) is not None
     except UnicodeDecodeError as error:
         return error.end == len(line)
@@ -89,9 +91,10 @@ class OperationParser:
         where = f"{self._source}:{line}"
         self._continuation = deque(record.continuation)
         try:
-            f, value, error = (
-                self._parse_tab_separated(rest) if separator == "\t" else self._parse_space_separated(rest, kind)
-            )
+            if separator == "\t":
+                f, value, error = self._parse_tab_separated(rest)
+            else:
+                f, value, error = self._parse_space_separated(rest, kind)
         except EdnError as edn_error:
             problem = f"{where}: {format_excerpt(first)}: {edn_error}"
             if is_truncated and not self._continuation:
@@ -158,7 +161,9 @@ class OperationParser:
 def build_event(process: Process, kind: str, f: str, value: object, error: str | None) -> Event:
     """Return the event of a client, given the fields of its line."""
     if error is None and kind in ("fail", "info") and isinstance(value, Word) and value.text.startswith(":"):
-        value, error = None, keyword_name(value)  # Jepsen versions without an error column put the error there
+        # Jepsen versions without an error column put the error in place of the value.
+        error = keyword_name(value)
+        value = None
     return Event(
         type=kind,  # type: ignore[arg-type]
         process=process,

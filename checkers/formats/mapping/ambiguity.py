@@ -11,9 +11,11 @@ from splitbrain.checkers.history.values import TRUE
 from splitbrain.checkers.models.lock import parse_token
 
 METADATA = r"latency|duration|elapsed|time|node|host|server|attempts?|retries|exception|final|debug"
+# For example latency_ms or request_id. Names are compared in lower case and without punctuation.
 HARMLESS_NAMES = rf".*({METADATA}|id)(ns|us|ms|s)?"
 TOKEN_NAMES = r".*(token|fence)"
 VERSION_NAMES = r"version|revision|rev|etag|generation"
+# For example If-None-Match, if_absent or expected_version.
 CONDITION_NAMES = rf"if(none)?match|if(not)?(exists|absent)|(if|expect(ed)?|match|cas)({VERSION_NAMES})"
 SUCCESS_NAMES = rf"{RESULT_NAMES}|ok|success|succeeded|swapped|applied|acquired|granted"
 
@@ -79,8 +81,10 @@ def _require_results(fields: FieldMapper, history: History) -> None:
 
 def _find_operation_without_results(history: History, names: frozenset[str], blank: object = None) -> str:
     """Return one of `names` if such operations succeeded, but none has a result other than `blank`; otherwise ""."""
+    if not any(op.f in names for op in history.columns.examples):
+        return ""
     f = ""
-    for op in history if any(op.f in names for op in history.columns.examples) else ():
+    for op in history:
         if op.status == "ok" and op.f in names:
             if op.result not in (None, blank) and not (op.echoed and op.f == "acquire"):
                 return ""
@@ -143,7 +147,9 @@ def find_ignored_condition(fields: FieldMapper, history: History) -> str:
 
 def find_token_ambiguity(fields: FieldMapper, history: History) -> str:
     """Return an error message if no acquire has a fencing token, but an ignored field may hold one; otherwise ""."""
-    for name, (_, value, event) in fields.unlisted.items() if "result" not in fields.overrides else ():
+    if "result" in fields.overrides:
+        return ""
+    for name, (_, value, event) in fields.unlisted.items():
         if (
             (event.f, event.type) == ("acquire", "ok")
             and parse_token(value) is not None

@@ -19,6 +19,7 @@ FailedCas = Literal["auto", "observe", "ignore"]
 NilRead = Literal["value", "unknown"]
 Order = Literal["auto", "file", "time"]
 Numbers = Literal["auto", "numeric", "text"]
+# For example Z, +02 or -05:30.
 TIME_ZONE = r"Z|UTC|[+-](?:[01][0-9]|2[0-3])(?::?[0-5][0-9])?"
 FAILED_CAS_BY_FORMAT: dict[str, FailedCas] = {
     "jsonl": "auto",

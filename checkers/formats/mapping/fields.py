@@ -41,12 +41,13 @@ QUERIES = READ_OPERATIONS | {"drain", "generate"}
 UNITS = ("ns|nanos(econds)?", "us|micros(econds)?", "ms|millis(econds)?", "s|secs?|seconds")
 _START = "start|begin|call|invoke?|invocation"
 _END = "end|finish|return|complete?|completion|stop"
+# What follows the verb in a name such as started_at or end_time_ns.
 _TIME = r"(ed)?(time|at|ts|timestamp)?(ns|us|ms|s)?"
 RESULT_NAMES = r"result|res|output|out|response|resp|reply|answer|ret|returnvalue|retval"
 EVENT_ALIASES = {
-    "process": r"(process|client|thread|worker|session)(id)?|proc|pid|tid",
+    "process": r"(process|client|thread|worker|session)(id)?|proc|pid|tid",  # such as client_id
     "f": r"op|operation|method|function|action|command|cmd",
-    "time": r"t|ts|at|time(stamp)?(ns|us|ms|s)?",
+    "time": r"t|ts|at|time(stamp)?(ns|us|ms|s)?",  # such as timestamp_ms
 }
 OPERATION_ALIASES = {
     "process": EVENT_ALIASES["process"],
@@ -61,10 +62,11 @@ OPERATION_ALIASES = {
 PORCUPINE_ALIASES = {"type": "kind", "id": "id"}
 """Patterns for other names of each role, in lower case and without punctuation."""
 
+# For example wall_clock, monotonic_ts or event_time.
 _CLOCK = r"(wall(clock)?|mono(tonic)?|unix|utc)(time(stamp)?|ts)?|(event|log|real|epoch)(time(stamp)?|ts)|date(time)?"
 _UNIT = "|".join(UNITS)
 FALLBACK_TIME_NAMES = rf"({_CLOCK}|(logged|recorded)at|when|now)({_UNIT})?|(epoch|clock|t|ts|time)({_UNIT})"
-"""Field names that are read as the time of an event only if it has none of the usual names."""
+"""Names such as logged_at or epoch_ms, which give the time of an event only if it has none of the usual names."""
 
 OUTCOMES: dict[str, Status] = {
     **dict.fromkeys(("ok", "success", "true"), "ok"),
@@ -77,12 +79,13 @@ HTTP_OUTCOMES: dict[str, Status] = {
     **dict.fromkeys(("408", "500", "502", "503", "504"), "info"),
 }
 NO_ERROR = r"nil|null|none|ok|success|false|0"
+"""Error strings that mean "no error"."""
 NOT_FOUND = r".*(key(not?found|doesnotexist)|nosuchkey|nonode).*|(err)?notfound(error|exception)?|redisnil"
-"""Error strings that mean "no error", and those by which clients report a missing key."""
+"""Errors by which clients report a missing key, such as "key not found", "NoNodeError" or "redis: nil"."""
 HTTP_CODE_NAMES = r"(http)?status(code)?|(http|response)?code"
 OUTCOME_NAMES = r"status|outcome|state|ok|success|succeeded|committed"
 ERROR_NAMES = r"exception|timedout|aborted|failed|err(or)?(message|msg|code)"
-"""Names of fields that may indicate that an operation did not succeed."""
+"""Names of fields that may indicate that an operation did not succeed, such as http_status, outcome or err_msg."""
 REQUIRED_FIELDS_HINT = (
     "an event needs type, process and f, a whole operation f, start and end; "
     "use --field ROLE=NAME if a field has another name, or --field f=Input.Op if it is nested"
@@ -195,15 +198,14 @@ class FieldMapper:
         if self.paths.parts:
             self._choose_among_fields(by_role, f)
         if process == NEMESIS:
-            return [
-                _build_event(
-                    by_role, kind if _is_event_type(kind) else "info", process, f if f and type(f) is str else NEMESIS
-                )
-            ]
+            event_type = kind if _is_event_type(kind) else "info"
+            fault = f if f and type(f) is str else NEMESIS
+            return [_build_event(by_role, event_type, process, fault)]
         if record and process is None and (f is None if self.are_operations else _is_annotation(f, kind)):
-            self.annotation_count, self.first_annotation = self.annotation_count + 1, self.first_annotation or line
+            self.annotation_count += 1
+            self.first_annotation = self.first_annotation or line
             return []
-        for role in ("f", "start") if self.are_operations else ("process", "f") if kind else ("f", "type"):
+        for role in self._list_required_roles(has_type=bool(kind)):
             if by_role.get(role) is None:
                 raise HistoryError(f"{self.source}:{line}: not an event: it has no {role}; {REQUIRED_FIELDS_HINT}")
         if type(process) in (list, dict) or type(f) is not str:
@@ -237,8 +239,8 @@ class FieldMapper:
         kind = _strip_colon(by_role.get("type"))
         error = by_role.get("error")
         if self._has_returns and (translated := translate_kind(kind)):
-            is_failure = translated == "ok" and _is_error(error)
-            kind = by_role["type"] = translated if not is_failure else "fail" if is_mismatch(error) else "info"
+            kind = _infer_outcome(error) if translated == "ok" else translated
+            by_role["type"] = kind
         if _is_event_type(kind) and _strip_colon(by_role.get("process")) != NEMESIS:
             self.calls.complete(by_role, kind, line)
 
@@ -255,14 +257,21 @@ class FieldMapper:
         if "result" in by_role and self.paths.is_group(self.names["result"]):
             by_role["result"] = by_role["result"][-1 if f == "cas" else 0]
 
+    def _list_required_roles(self, has_type: bool) -> tuple[str, ...]:
+        if self.are_operations:
+            return "f", "start"
+        return ("process", "f") if has_type else ("f", "type")
+
     def _infer_layout(self, record: Record) -> None:
         """Infer the field names and, if this is a client's record, whether records are whole operations or events."""
-        self.names, self.seen = dict(self.overrides), set()
+        self.names = dict(self.overrides)
+        self.seen = set()
         self._assign_roles(record, OPERATION_ALIASES)
         kind = _strip_colon(record.get(self.names.get("type", "")))
         are_operations = "start" in self.names and (self._look_up(kind) or kind) not in ("invoke", "call", "request")
         if not are_operations:
-            self.names, self.seen = dict(self.overrides), set()
+            self.names = dict(self.overrides)
+            self.seen = set()
             self._assign_roles(record, EVENT_ALIASES)
             if "type" not in self.names and any(translate_kind(record.get(name)) for name in ("Kind", "kind")):
                 self.seen = set()
@@ -292,12 +301,17 @@ class FieldMapper:
     def _assign_roles(self, record: Record, aliases: Mapping[str, str]) -> None:
         """Assign roles to new fields. Native names come first; a role that several fields match stays unassigned."""
         new_names = [name for name in record if name not in self.seen]
-        self.seen.update(new_names if len(self.seen) < MAX_IGNORED_FIELDS else ())
+        if len(self.seen) < MAX_IGNORED_FIELDS:
+            self.seen.update(new_names)
         new_names = [name for name in new_names if name not in self.excluded]
         roles = [role for role in ROLES if role in NATIVE_FIELDS or role in aliases]
         assigned = {name for role, name in self.names.items() if role != "result"}
         self.names = {role: role for role in roles if role in new_names and role not in assigned} | self.names
-        for role, pattern in (*zip(roles, roles, strict=True), *aliases.items()) if aliases else ():
+        if not aliases:
+            return
+
+        own_names = [(role, role) for role in roles]
+        for role, pattern in (*own_names, *aliases.items()):
             matching = [name for name in new_names if name not in self.names.values() and matches_name(name, pattern)]
             if len(matching) == 1 and (role != "time" or parse_timestamp(record[matching[0]]) is not None):
                 self.names.setdefault(role, matching[0])
@@ -361,7 +375,7 @@ class FieldMapper:
             kind = "ok"
             self.first_not_found = self.first_not_found or line
         if kind is None:
-            kind = "ok" if not _is_error(error) else "fail" if is_mismatch(error) else "info"
+            kind = _infer_outcome(error)
         status = OUTCOMES.get(str(_strip_colon(kind)).lower()) or HTTP_OUTCOMES.get(str(kind))
         if status is None:
             expected = "expected ok, fail (it certainly did not happen) or info (its outcome is unknown)"
@@ -414,6 +428,13 @@ def _guess_failure_role(name: str, value: object) -> str | None:
         return "type"
     is_timeout = value is True and matches_name(name, "timeout")  # a number would be the configured timeout
     return "error" if is_timeout or (matches_name(name, ERROR_NAMES) and _is_error(value)) else None
+
+
+def _infer_outcome(error: object) -> str:
+    """Return how an operation ended, given only its error field. Only a mismatch certainly had no effect."""
+    if not _is_error(error):
+        return "ok"
+    return "fail" if is_mismatch(error) else "info"
 
 
 def _is_error(error: object) -> bool:

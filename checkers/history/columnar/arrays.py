@@ -23,7 +23,8 @@ def as_words(integers: Iterable[int]) -> Words:
     if isinstance(integers, array) and integers.typecode == "q":
         return integers
     if isinstance(integers, array) and integers.typecode == "i":
-        kernels.widen(integers, words := make_array(len(integers)))
+        words = make_array(len(integers))
+        kernels.widen(integers, words)
         return words
     return array("q", integers)
 
@@ -61,7 +62,8 @@ def select_indexes(wanted: Sequence[bool], column: "Integers") -> Sequence[int]:
 
 def first_indexes(numbers: Words, distinct: int) -> Words:
     """Return the index of the first occurrence of each number in a column from `renumber`."""
-    kernels.find_first_indexes(numbers, indexes := make_array(distinct))
+    indexes = make_array(distinct)
+    kernels.find_first_indexes(numbers, indexes)
     return indexes
 
 

@@ -207,7 +207,8 @@ class Recording:
                 return
             self._intern_key(None, 0)
             self.key = array("i", [0]) * before
-        are_plain = k.read_names(events, "key", self.keys, numbers := array("i", [0]) * len(events))
+        numbers = array("i", [0]) * len(events)
+        are_plain = k.read_names(events, "key", self.keys, numbers)
         self.key_values += _list_added(self.keys, len(self.key_values))  # a plain key is its own `exact_key`
         self.key.extend(
             numbers
@@ -228,7 +229,8 @@ class Recording:
 
     def _add_indexes(self, lines: Words, events: Sequence[Event], before: int) -> None:
         """Append the events' indexes. No column is stored as long as each index is its line number minus 1."""
-        if not k.read_integers(events, "index", indexes := make_array(len(events))):
+        indexes = make_array(len(events))
+        if not k.read_integers(events, "index", indexes):
             if not INDEX_TYPES.issuperset(type(event.index) for event in events):
                 self._raise_malformed(lines, events)
             for position, event in enumerate(events):
@@ -254,9 +256,11 @@ class Recording:
 
     def _add_times(self, lines: Sequence[int], events: Sequence[Event]) -> None:
         """Parse and append the events' times, switching to a column of floats once a time has a fraction."""
-        if self._fractional_times is None and k.read_integers(events, "time", times := make_array(len(events))):
-            self.time += times
-            return
+        if self._fractional_times is None:
+            times = make_array(len(events))
+            if k.read_integers(events, "time", times):
+                self.time += times
+                return
         stamps: list[Any] = [parse_timestamp(event.time) for event in events]
         if None in stamps:
             self._raise_malformed(lines, events)
@@ -407,6 +411,7 @@ class Recording:
         calls = array("i", [0]) * len(self)
         ends = array("i", [MISSING]) * len(self)
         events = make_array(len(self))
+
         nemesis = self.processes.get(NEMESIS, MISSING)
         pending = make_array(len(self.processes), MISSING)
         keys = array("i") if self.key is None or self.replies_have_keys else self.key
@@ -478,10 +483,13 @@ class Recording:
 
     def describe_disorder(self) -> str:
         """Return a warning about times that run backwards, or "" if none does by more than 1 ms."""
+        if self.is_chronological():
+            return ""
+
         latest = -1 << 63
         worst = 0
         count = 0
-        for time in () if self.is_chronological() else self.time:
+        for time in self.time:
             if time == MISSING:
                 continue
             if time >= latest:

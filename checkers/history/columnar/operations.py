@@ -127,6 +127,7 @@ class RecordedOperations(LazyOperations):
         time = r.time[call]
         index = r.index
         table = r.table
+
         status = r.code[end] & TYPE if end >= 0 else INFO
         key = r.key_values[r.key[call]] if r.key is not None else None
         value = table.value(r.value[call])
@@ -134,7 +135,13 @@ class RecordedOperations(LazyOperations):
         name = self._names[code >> TYPE_BITS]
         process = self._processes[r.process[call]]
         error = self._errors[r.error[end]] if r.error is not None and end >= 0 else None
-        return_index = MISSING if end < 0 else r.line[end] - 1 if index is None else index[end]
+
+        if end < 0:
+            return_index = MISSING
+        elif index is None:
+            return_index = r.line[end] - 1
+        else:
+            return_index = index[end]
         if status == INFO:
             return Operation(
                 f=name, value=value, process=process, key=key, status="info", error=error,
@@ -162,9 +169,10 @@ class RecordedOperations(LazyOperations):
         r = self.recording
         calls = self.calls
         ends = self.ends
-        (examples, shape) = self.shapes
+        examples, shape = self.shapes
         names = [op.f for op in examples]
         statuses = [op.status for op in examples]
+
         fields: tuple[Iterable[object], ...] = (
             [names[number] for number in shape],
             [statuses[number] for number in shape],
@@ -178,6 +186,7 @@ class RecordedOperations(LazyOperations):
             r.table.values(gather(r.actual, ends)) if r.actual else repeat(UNSET),
             gather(r.replied, ends) if r.replied else repeat(False),
         )
+
         outlines = cast(list[Operation], [*map(_Outline, *fields)])
         # these have no completion to read from
         for index in select_indexes([status == "info" for status in statuses], shape):

@@ -39,7 +39,8 @@ class ValueTable:
 
     def codes(self, values: Sequence[object]) -> "array[Code]":
         """Return the codes of the values. Raises NotAValueError."""
-        encode_values(values, self._numbers, self.interned, self.code, codes := make_array(len(values)))
+        codes = make_array(len(values))
+        encode_values(values, self._numbers, self.interned, self.code, codes)
         return codes
 
     def code(self, value: object) -> Code:
@@ -95,15 +96,15 @@ class ValueTable:
     def values(self, codes: Iterable[Code]) -> list[object]:
         """Like `value` for many codes, but without a function call per code."""
         interned = self.interned
-        value = self.value
-        return [
-            interned[code >> KIND_BITS]
-            if code & KIND == INTERNED
-            else code >> KIND_BITS
-            if code & KIND == INTEGER
-            else value(code)
-            for code in codes
-        ]
+        values: list[object] = []
+        for code in codes:
+            if code & KIND == INTERNED:
+                values.append(interned[code >> KIND_BITS])
+            elif code & KIND == INTEGER:
+                values.append(code >> KIND_BITS)
+            else:
+                values.append(self.value(code))
+        return values
 
     def identify(self, codes: Sequence[Code]) -> Sequence[object]:
         """Return the codes, with each pair's replaced by those of its elements, so that equal pairs compare equal."""
@@ -144,5 +145,5 @@ def nesting_depth(value: object, limit: int) -> int:
         if not has_container:
             break
         level = inner
-        depth = depth + 1
+        depth += 1
     return depth

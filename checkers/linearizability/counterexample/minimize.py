@@ -273,9 +273,12 @@ def match_pairs(history: History, model: Model) -> tuple[list[Pair], list[int]]:
         if name is None and op.f == "dequeue":
             pairs.append((index, index))
             continue
-        same_role, others = (
-            (adds[name], removals[name]) if op.f in ("acquire", "enqueue") else (removals[name], adds[name])
-        )
+        if op.f in ("acquire", "enqueue"):
+            same_role = adds[name]
+            others = removals[name]
+        else:
+            same_role = removals[name]
+            others = adds[name]
         if len(same_role) < len(others):
             pairs.append((others[len(same_role)], index))
         same_role.append(index)

@@ -71,10 +71,10 @@ def build_value_graph(operations: Sequence[Operation], model: Model) -> "nx.DiGr
         operations_on.setdefault(_format_new_value(op), []).append(op)
         if _is_cas(op):
             operations_on.setdefault(_format_old_value(op), [])
-    writers = {
-        value: sum(map(is_update, value_operations)) + (value == format_value(model.initial))
-        for value, value_operations in operations_on.items()
-    }
+    writers = {value: sum(map(is_update, value_operations)) for value, value_operations in operations_on.items()}
+    initial = format_value(model.initial)
+    if initial in writers:
+        writers[initial] += 1
     if not known or max(writers.values()) > 1 or len(operations_on) > MAX_VALUES:
         return None
     graph: nx.DiGraph[str] = nx.DiGraph()
@@ -184,7 +184,10 @@ def _find_chains(graph: "nx.DiGraph[str]") -> list[list[str]]:
 
 def _format_values(operation: Operation) -> set[str]:
     """Format the value that the operation leaves and, for a cas, the one that it replaced."""
-    return {_format_new_value(operation), *([_format_old_value(operation)] if _is_cas(operation) else [])}
+    values = {_format_new_value(operation)}
+    if _is_cas(operation):
+        values.add(_format_old_value(operation))
+    return values
 
 
 def _format_old_value(cas: Operation) -> str:

@@ -34,9 +34,15 @@ from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.violation import Violation
 
 MINIMIZATION_SHARE = 0.6  # of the seconds left; the rest is for the confirmation
-STEPS_PER_TEST, STEPS_PER_OPERATION = 20_000, 4  # to decide one candidate, plus twice what the engine took
+
+# The budget for deciding one candidate, besides twice what the engine took.
+STEPS_PER_TEST = 20_000
+STEPS_PER_OPERATION = 4
 MAX_FULL_TESTS = 15  # that use all their steps; most take far fewer
-CORE_STEPS, SMALL_CORE = 5_000, 100  # the steps and operations allowed for a confirmation after the budget has run out
+
+# The limits of a confirmation after the budget has run out.
+CORE_STEPS = 5_000
+SMALL_CORE = 100  # operations
 
 
 def find_counterexample(

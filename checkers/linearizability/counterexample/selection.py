@@ -219,7 +219,7 @@ def _minimize_whole(prefix: History, blocked: Operation, decision: Decision, ora
     If the model's `with_gaps` variant rejects the prefix, that variant is used instead of either.
     """
     model = oracle.model
-    gapped = oracle.model.with_gaps
+    gapped = model.with_gaps
     if gapped is not None:
         part = prefix.part([index for index, op in enumerate(prefix) if gapped.is_relevant(op)])
         gapped_oracle = oracle.with_model(gapped)

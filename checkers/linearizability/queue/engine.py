@@ -69,7 +69,7 @@ def encode_operations(operations: Sequence[Operation], model: Model) -> QueueRow
     values: list[State]
     if isinstance(operations, RecordedOperations):
         recording = operations.recording
-        table = operations.recording.table
+        table = recording.table
         role = make_array(len(operations))
         codes = make_array(len(operations))
         add_code = recording.names.get(add_name, -1)
@@ -79,7 +79,8 @@ def encode_operations(operations: Sequence[Operation], model: Model) -> QueueRow
             return QueueRows(discipline, role, value) if mark_empty(role, value) else None
         values = table.values(interruptible(codes))
     else:
-        role = as_words([IGNORED if op.status == "fail" else ADD if op.f == add_name else REMOVE for op in operations])
+        roles = {add_name: ADD}
+        role = as_words([IGNORED if op.status == "fail" else roles.get(op.f, REMOVE) for op in operations])
         values = [op.value if op.f == add_name else op.result for op in operations]
     numbers: dict[State, int] = {None: 0}
     if discipline == PRIORITY:
@@ -132,7 +133,10 @@ def _find_shortest_prefix(decision: Decision, history: History, prefix: "Callabl
         while low + 1 < high:
             middle = max(high - stride, (low + high) // 2)
             stride = 8 * stride
-            low, high = (low, middle) if prefix(middle).is_rejected() else (middle, high)
+            if prefix(middle).is_rejected():
+                high = middle
+            else:
+                low = middle
         first = prefix(high).decide()
     except BudgetExceededError:
         return decision
@@ -146,7 +150,9 @@ class _PrefixSweeper:
         self._operations = history.operations
         self._end = end
         self._meter = meter
-        self._rows, self._discipline, new_array = rows, rows.discipline, self._create_array
+        self._rows = rows
+        self._discipline = rows.discipline
+        new_array = self._create_array
         self._scalars = make_array(k.SCALAR_COUNT)
         self._arrays = k.Sweep(
             self._scalars, history.columns.events, rows.role, rows.value,
@@ -206,11 +212,15 @@ class _PrefixSweeper:
         scalars = self._scalars
         count = len(self._operations)
         new_array = self._create_array
-        self._arrays.previous, self._arrays.owed = new_array(k.NONE), new_array()
+
+        self._arrays.previous = new_array(k.NONE)
+        self._arrays.owed = new_array()
         self._arrays.previous[count] = scalars[k.TOP] = count
-        scalars[k.ON_CREDIT], scalars[k.NO_LEFTOVERS] = on_credit, not leftovers
+        scalars[k.ON_CREDIT] = on_credit
+        scalars[k.NO_LEFTOVERS] = not leftovers
         scalars[k.CALLED] = scalars[k.USED] = 0
         scalars[k.LATEST_USER] = scalars[k.RIVAL] = k.NONE
+
         if self._discipline == k.LIFO:
             stack = stack_kernel.Stack(*(new_array() for _ in fields(stack_kernel.Stack)))
             return self._run_kernel(stack_kernel.sweep_stack, self._end, stack)
@@ -259,7 +269,10 @@ class _PrefixSweeper:
         chosen = self._create_array()
         passed = self._create_array()
         deadline = sweep.ret[stuck]
-        scalars[k.NO_LEFTOVERS], scalars[k.COVERED_UNTIL], scalars[k.BEST_UNTIL] = not leftovers, scalars[k.SINCE], 0
+
+        scalars[k.NO_LEFTOVERS] = not leftovers
+        scalars[k.COVERED_UNTIL] = scalars[k.SINCE]
+        scalars[k.BEST_UNTIL] = 0
         self._run_kernel(k.choose_blockers, deadline, stuck, chosen, passed)
         if scalars[k.COVERED_UNTIL] < deadline:
             return None

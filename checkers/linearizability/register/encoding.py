@@ -23,7 +23,8 @@ from splitbrain.checkers.linearizability.register.kernel import CAS, READ, WRITE
 from splitbrain.checkers.models import State, cas_argument
 from splitbrain.checkers.models.register import READ_WRITE_CAS, value_after
 
-FAILED_CAS, BLIND_FAILED_CAS = 3, 4  # roles: with the actual value reported, and without
+FAILED_CAS = 3  # the role of a failed cas that reports the actual value
+BLIND_FAILED_CAS = 4  # the role of a failed cas that does not
 
 
 class RegisterRows(NamedTuple):
@@ -62,13 +63,16 @@ def encode_operations(operations: Sequence[Operation], initial: State) -> Regist
 
 def _encode_recording(operations: RecordedOperations, initial: State) -> RegisterRows:
     """Return the columns for a columnar history, reusing the codes of its value table."""
-    (examples, shape), recording = operations.shapes, operations.recording
+    examples, shape = operations.shapes
+    recording = operations.recording
     table = recording.table
+
     call = array("q", operations.calls)
     ret = array("q", operations.ends)
     role = gather(array("q", map(_classify_operation, examples)), shape)
     start = table.code(initial)
-    value_events = map_columns(lambda call, end, role: call + (end - call) * (role == READ), call, ret, role)
+
+    value_events = map_columns(lambda call, end, role: end if role == READ else call, call, ret, role)
     old = array("q", [start]) * len(role)
     new = gather(recording.value, value_events)
     for index in interruptible(select_indexes([op.f == "cas" for op in examples], shape)):

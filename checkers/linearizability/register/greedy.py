@@ -21,7 +21,14 @@ def is_highly_concurrent(history: History) -> bool:
     events = history.columns.events
     count = 0
     returns = set(events)
-    return any((count := count + (-1 if code < 0 else ~code in returns)) >= MIN_CONCURRENCY for code in events)
+    for code in events:
+        if code < 0:
+            count -= 1
+        elif ~code in returns:
+            count += 1
+        if count >= MIN_CONCURRENCY:
+            return True
+    return False
 
 
 class GreedyLinearizer:
@@ -61,7 +68,8 @@ class GreedyLinearizer:
 
     def _apply_update(self, update: Operation) -> None:
         """Linearize a write or a cas, and then the reads that it makes legal."""
-        (self._writes if update.f == "write" else self._cas).remove(update)
+        updates = self._writes if update.f == "write" else self._cas
+        updates.remove(update)
         self._state = self._step(self._state, update)
         self._linearized[update.call_rank] = update
         waiting = self._reads

@@ -97,8 +97,9 @@ def _order_by_version(
     versions = gather(version, returned)
     if indexes_where(lambda version: (version < 0) | (version > MAX_VERSION), versions):
         return None, ()
+    # An update sorts just before the other operations that report its version.
     keys = map_columns(
-        lambda version, role: 2 * version - (role == WRITE) - (role == CAS), versions, gather(role, returned)
+        lambda version, role: 2 * version - 1 if role in (WRITE, CAS) else 2 * version, versions, gather(role, returned)
     )
     indeterminate = _list_indeterminate_updates(rows, returned)
     order = array("q")
@@ -106,19 +107,21 @@ def _order_by_version(
     for index in interruptible(gather(returned, sort_indexes(range(len(keys)), keys))):
         before = _value_before(rows, index)
         is_update = role[index] in (WRITE, CAS)
-        while (gap := version[index] - is_update - current) > 0:
+        version_before = version[index] - 1 if is_update else version[index]
+        while (gap := version_before - current) > 0:
             legal = (
                 candidate
                 for candidate in interruptible(indeterminate)
                 if _value_before(rows, candidate) in (None, value)
             )
-            if (
-                missing := next((candidate for candidate in legal if gap > 1 or before in (None, new[candidate])), None)
-            ) is None:
+            # The last update in a gap must leave the value that this operation observed.
+            fitting = (candidate for candidate in legal if gap > 1 or before in (None, new[candidate]))
+            missing = next(fitting, None)
+            if missing is None:
                 return None, ()
             indeterminate.remove(missing)
             order.append(missing)
-            current = current + 1
+            current += 1
             value = new[missing]
             last = max(last, missing)
         last = max(last, index)  # indexes are in call order
@@ -127,7 +130,7 @@ def _order_by_version(
         if role[index] in (FAILED_CAS, BLIND_FAILED_CAS) and old[index] == value:
             return None, ()
         if is_update:
-            current = current + 1
+            current += 1
             value = new[index]
         order.append(index)
     return order, ()
@@ -144,7 +147,9 @@ def _list_indeterminate_updates(rows: RegisterRows, returned: Sequence[int]) -> 
 def _value_before(rows: RegisterRows, index: int) -> int | None:
     """Return the code of the value that an operation observed, or None if its reply does not say."""
     role = rows.role[index]
-    return None if role in (WRITE, BLIND_FAILED_CAS) else rows.old[index] if role == CAS else rows.new[index]
+    if role in (WRITE, BLIND_FAILED_CAS):
+        return None
+    return rows.old[index] if role == CAS else rows.new[index]
 
 
 class Conflict(NamedTuple):

@@ -84,10 +84,12 @@ class DepthFirstSearch:
         """Double each pool that is full. Return false, and give up, if that would exceed `max_bytes`."""
         full = [pool for pool in (self._seen, self._reached) if pool.is_full]
         self.gave_up = self.bytes + sum(2 * pool.bytes for pool in full) > self.max_bytes
-        for pool in () if self.gave_up else full:
+        if self.gave_up:
+            return False
+        for pool in full:
             self.bytes += pool.bytes
             pool.grow()
-        return not self.gave_up
+        return True
 
     def _step(self, meter: Meter, kind: int, before: int) -> int:
         """Return the next state for the kernel, and stop it once the budget is spent or the memory is full."""

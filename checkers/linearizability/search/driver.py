@@ -35,7 +35,8 @@ if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.search.dfs import DepthFirstSearch
 
 UNBOUNDED = 0  # the width of a pass that keeps all configurations
-SHORT, UNLIMITED = 10, 1 << 32  # steps per event
+SHORT = 10  # steps per event
+UNLIMITED = 1 << 32  # steps per event
 WRITE_SAVING_PASS = (64, UNLIMITED, True)  # see `pruning.compute_cost`
 PASSES = (
     (8, UNLIMITED),
@@ -47,9 +48,12 @@ PASSES = (
 )
 RULES_TURN = 2  # the model's rules are tried before this turn
 DFS_FIRST_TURN = 3  # the depth-first search gets a share from this turn on
-STEPS_PER_DFS_STEP, CELLS_PER_DFS_STEP = 20, 3  # its share: one step per this many steps or new cells
-MANY_CELLS, DFS_STEPS_PER_CELL = 10_000, 2  # above this many cells, states rarely repeat, which favours depth
-HEAD_START_PER_EVENT, MAX_HEAD_START = 150, 3_000_000  # steps; about what the rules would cost
+STEPS_PER_DFS_STEP = 20  # it earns one step for this many steps of the frontier
+CELLS_PER_DFS_STEP = 3  # and one for this many new cells
+MANY_CELLS = 10_000  # above this many cells, states rarely repeat, which favours depth
+DFS_STEPS_PER_CELL = 2  # for each cell beyond MANY_CELLS
+HEAD_START_PER_EVENT = 150  # steps; about what the rules would cost
+MAX_HEAD_START = 3_000_000  # steps
 COMPILED_DFS_STEPS = 4  # per step of the frontier, which takes about that much longer
 # few states, or operations that commute
 FRONTIER_FIRST_DATATYPES = ("register", "versioned-register", "mutex", "kv-unsplit")

@@ -45,7 +45,9 @@ Program = Sequence[int]
 ALL_BITS = -1
 BITS = 62  # used of each word
 IMPOSSIBLE = (UNEQUAL, 0, 0, 0)
-MAX_SET_ELEMENTS, MAX_VECTOR_WORDS = 1 << 14, 1 << 8  # with more, each state would take hundreds of words
+# Beyond these two limits, each state would take hundreds of words.
+MAX_SET_ELEMENTS = 1 << 14
+MAX_VECTOR_WORDS = 1 << 8
 MAX_CHARACTERS = 1 << 25  # in all prefixes of the strings that were read
 MAX_AMOUNT = 1 << 31  # small enough that no sum overflows
 
@@ -127,7 +129,8 @@ def _encode_revision_register(initial: tuple[State, int], kinds: Sequence[Operat
             return *value_program, STORE, 1, ALL_BITS, NO_VERSION
         if (seen := binding_version(op, start)) is None:
             return *value_program, ADD, 1, ALL_BITS, is_update(op)
-        return *value_program, BELOW, 1, ALL_BITS, seen + 1 - is_update(op), STORE, 1, ALL_BITS, seen
+        version_limit = seen if is_update(op) else seen + 1
+        return *value_program, BELOW, 1, ALL_BITS, version_limit, STORE, 1, ALL_BITS, seen
 
     programs = [*map(compile_operation, interruptible(kinds), plain.programs)]
     return Encoding([0, initial[1]], programs, lambda vector: (plain.state(vector), vector[1]))
@@ -158,7 +161,12 @@ def _encode_fenced_lock(initial: tuple[State, State, int], kinds: Sequence[Opera
     holder, newest, _ = initial
     if holder is not None or not isinstance(newest, int | None):
         return None
-    count, unknown, rank = MAX_AMOUNT - 1, MAX_AMOUNT, -2 * MAX_AMOUNT  # the masks of the parts
+
+    # The masks of the three parts.
+    count = MAX_AMOUNT - 1
+    unknown = MAX_AMOUNT
+    rank = -2 * MAX_AMOUNT
+
     number = Interner({None: 0})
     known = {(token, number[op.value]) for op in interruptible(kinds) if (token := reported_token(op)) is not None}
     grants = sorted(known if newest is None else {*known, (newest, 0)})
@@ -181,7 +189,9 @@ def _encode_fenced_lock(initial: tuple[State, State, int], kinds: Sequence[Opera
 
     def decode(vector: list[int]) -> State:
         owner, word = vector
-        return owners[owner] if word & count else None, tokens[word // -rank], 0 if word & unknown else word & count
+        holder = owners[owner] if word & count else None
+        acquisitions = 0 if word & unknown else word & count
+        return holder, tokens[word // -rank], acquisitions
 
     programs = [*map(compile_operation, interruptible(kinds))]
     owners = [*number]
@@ -234,12 +244,9 @@ def _encode_key_value_store(initial: State, start: str | None, kinds: Sequence[O
     def compile_operation(op: Operation, string: str) -> Program:
         if op.f == "append":
             return (TRANSLATE, position[op.key], ALL_BITS, ending[op.key, string] << BITS // 2) if string else ()
-        return (
-            EQUAL if op.f == "get" else STORE,
-            position[op.key],
-            ALL_BITS,
-            number[string] if string in seen else ABSENT,
-        )
+        opcode = EQUAL if op.f == "get" else STORE
+        operand = number[string] if string in seen else ABSENT
+        return opcode, position[op.key], ALL_BITS, operand
 
     def decode(vector: list[int]) -> State:
         return frozenset((key, string_of[word]) for key, word in zip(position, vector, strict=True) if word)
@@ -267,7 +274,12 @@ def _encode_set(initial: frozenset[State], kinds: Sequence[Operation]) -> Encodi
                 return IMPOSSIBLE
             return [part for offset, word in enumerate(pack_bits(members)) for part in (EQUAL, offset, ALL_BITS, word)]
         offset, shift = divmod(bit[op.value].bit_length() - 1, BITS)
-        action, is_member = (EQUAL, parse_contains_result(op)) if op.f == "contains" else (STORE, op.f == "add")
+        if op.f == "contains":
+            action = EQUAL
+            is_member = parse_contains_result(op)
+        else:
+            action = STORE
+            is_member = op.f == "add"
         return action, offset, 1 << shift, is_member << shift
 
     def decode(vector: list[int]) -> State:
@@ -301,7 +313,9 @@ def _encode_queue(
     The opcodes select the discipline; with INSERT, it is a priority queue.
     """
     held = [*initial, *(op.value for op in kinds if op.f in INSERTIONS)]
-    values = [*dict.fromkeys([None, *(sorted(held, key=priority_key) if add_opcode == INSERT else held)])]
+    if add_opcode == INSERT:
+        held.sort(key=priority_key)
+    values = [*dict.fromkeys([None, *held])]
     number = Interner(zip(values, range(len(values)), strict=True))
     direction = -1 if add_opcode == INSERT else 1
 

@@ -100,8 +100,10 @@ class Layout:
         see `pruning.compute_cost`.
         """
         scalars = self.scalars
-        scalars.width, scalars.pass_limit = width, scalars.steps + steps_per_event * scalars.event_count
-        scalars.pass_begun, scalars.saves_writes = 0, int(saves_writes)
+        scalars.width = width
+        scalars.pass_limit = scalars.steps + steps_per_event * scalars.event_count
+        scalars.pass_begun = 0
+        scalars.saves_writes = int(saves_writes)
 
     def run(self, max_steps: int, compute_transition: Callable[[int, int], int]) -> int:
         """Run for about that many steps at most, and return why the search stopped."""

@@ -74,7 +74,8 @@ class StateTable:
 
     def grow(self) -> None:
         """Replace the hash table by a larger one."""
-        rehash_transitions(self.words, larger := make_array(4 * len(self.words), EMPTY))
+        larger = make_array(4 * len(self.words), EMPTY)
+        rehash_transitions(self.words, larger)
         self.words = larger
 
     def state(self, number: int) -> State:

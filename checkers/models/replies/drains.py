@@ -93,7 +93,8 @@ def question_drain_order(history: History, model: Model, witness: Iterable[Opera
         return ""
     if (dequeue := next(_find_reordered_dequeues(witness, has_order), None)) is None:
         return ""
-    claim = f"got its values{' in this order' * has_order} before it found the queue empty"
+    values = "its values in this order" if has_order else "its values"
+    claim = f"got {values} before it found the queue empty"
     problem = f"this drain overlaps other operations, and it was not confirmed that it {claim}"
     return f"{history.where(dequeue)}: {problem}; record each dequeue"
 

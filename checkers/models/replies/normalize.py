@@ -33,6 +33,7 @@ MISSING_STRING: Final = ""
 DELETES: Final = frozenset({"delete", "del", "remove"})
 REGISTER_SYNONYMS: Final = {"get": "read", "set": "write", "put": "write"}
 KV_SYNONYMS: Final = {"set": "put"}
+# For example FAILED, or the keyword :timeout.
 REFUSAL_PATTERN = r"(?i):?(fail(ed|ure)?|false|no|error|timeout|conflict|mismatch|busy|denied|refused|rejected)"
 
 
@@ -83,9 +84,14 @@ def normalize_replies(
 
 def find_synonyms(names: Collection[str], known: Collection[str]) -> dict[str, str]:
     """Return the name that a register or `kv`, whose operations are `known`, has for each of the other `names`."""
-    synonyms = (
-        {} if "txn" in known else REGISTER_SYNONYMS if "write" in known else KV_SYNONYMS if "put" in known else {}
-    )
+    if "txn" in known:
+        return {}
+    if "write" in known:
+        synonyms = REGISTER_SYNONYMS
+    elif "put" in known:
+        synonyms = KV_SYNONYMS
+    else:
+        return {}
     return {name: synonyms[name] for name in names if name in synonyms and name not in known}
 
 
@@ -130,14 +136,15 @@ def replace_operations(history: History, operations: Sequence[Operation]) -> His
 
 def _replace_nulls(operations: Iterable[Operation]) -> list[Operation]:
     """Replace null with "" in the arguments of puts and the results of gets."""
-    return [
-        replace(op, result=MISSING_STRING)
-        if op.f == "get" and op.status == "ok" and op.result is None
-        else replace(op, value=MISSING_STRING)
-        if op.f == "put" and op.value is None
-        else op
-        for op in interruptible(operations)
-    ]
+    replaced = []
+    for op in interruptible(operations):
+        if op.f == "get" and op.status == "ok" and op.result is None:
+            replaced.append(replace(op, result=MISSING_STRING))
+        elif op.f == "put" and op.value is None:
+            replaced.append(replace(op, value=MISSING_STRING))
+        else:
+            replaced.append(op)
+    return replaced
 
 
 def _mark_refusals_failed(operations: Sequence[Operation], zero_may_refuse: bool) -> list[Operation]:
@@ -151,12 +158,14 @@ def _mark_refusals_failed(operations: Sequence[Operation], zero_may_refuse: bool
     refusals = {
         f: _find_refusal_replies(f, results, writes_booleans, zero_may_refuse) for f, results in replies.items()
     }
-    return [
-        replace(op, status="fail", error="mismatch" if op.f == "cas" else "refused")
-        if op.status == "ok" and op.f in refusals and op.result in refusals[op.f]
-        else op
-        for op in interruptible(operations)
-    ]
+    translated = []
+    for op in interruptible(operations):
+        if op.status == "ok" and op.f in refusals and op.result in refusals[op.f]:
+            error = "mismatch" if op.f == "cas" else "refused"
+            translated.append(replace(op, status="fail", error=error))
+        else:
+            translated.append(op)
+    return translated
 
 
 def _find_refusal_replies(
@@ -190,7 +199,9 @@ def refusal_detector(history: History) -> Callable[[Operation], bool]:
             return False
         if reply is None:  # Redis returns null for a refusal
             return op.f in CONDITIONAL and ever_returns_ok(op.f)
-        parts = reply.values() if isinstance(reply, Mapping) else reply if isinstance(reply, tuple) else (reply,)
+        if isinstance(reply, Mapping):
+            reply = tuple(reply.values())
+        parts = reply if isinstance(reply, tuple) else (reply,)
         arguments = op.value if isinstance(op.value, tuple) else (op.value,)
         return any(part not in arguments and re.fullmatch(REFUSAL_PATTERN, str(part)) for part in parts)
 
@@ -212,12 +223,12 @@ def _may_need_normalizing(operations: Sequence[Operation], model: Model, drops_t
             return True
         return Boolean in map(type, map(attrgetter("result"), operations))
     recording = operations.recording
-    code = recording.code
-    value = recording.value
     names = recording.names
     table = recording.table
     unusual = [*filter(table.has, (FALSE, TRUE) if drops_true else (FALSE,))]
-    conditional = [*unusual, 0, *([None] if table.has(TRUE) else [])]
+    conditional: list[object] = [*unusual, 0]
+    if table.has(TRUE):
+        conditional.append(None)
     suspects = {
         number << TYPE_BITS | OK: {table.code(reply) for reply in (conditional if name in CONDITIONAL else unusual)}
         for name, number in names.items()
@@ -228,9 +239,16 @@ def _may_need_normalizing(operations: Sequence[Operation], model: Model, drops_t
         suspects |= {
             names[name] << TYPE_BITS | event_type: {NONE_CODE} for name, event_type in null_events if name in names
         }
+    if not suspects:
+        return False
+
     suspect_events = {(event_code, reply) for event_code, replies in suspects.items() for reply in replies}
-    for events in (operations.ends, operations.calls)[: 1 + has_strings] if suspects else ():
+    columns = [operations.ends]
+    if has_strings:
+        columns.append(operations.calls)
+    for events in columns:
         check_deadline(len(events))
-        if not suspect_events.isdisjoint(zip(gather(code, events), gather(value, events), strict=True)):
+        recorded = zip(gather(recording.code, events), gather(recording.value, events), strict=True)
+        if not suspect_events.isdisjoint(recorded):
             return True
     return False

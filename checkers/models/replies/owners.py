@@ -13,7 +13,7 @@ from splitbrain.checkers.models.model import ModelError
 from splitbrain.checkers.models.replies.normalize import replace_operations
 
 _ADVICE = "record the owner as the value of each acquire and release"
-_OWNER_FIELD = "(?i):?(client|owner|holder)([_-]?id)?"
+_OWNER_FIELD = "(?i):?(client|owner|holder)([_-]?id)?"  # such as :owner or clientId
 _INVENTED_PROCESSES = ("of line ", "of id ")
 """How the names begin that `checkers.formats` gives to the process of an operation that has none."""
 

@@ -83,12 +83,13 @@ class ReplySurvey:
                 evidence.written.setdefault(_as_string(value), value)
                 if self.schema.reads_elements:
                     evidence.added.add((operation.key, value))
-            for is_insertion in () if operation.status == "fail" else self.schema.list_insertion_flags(operation):
-                if not is_insertion:
-                    evidence.shrinking_keys.add(operation.key)
-                elif operation.status == "ok":
-                    first = evidence.first_insertion.get(operation.key, NEVER)
-                    evidence.first_insertion[operation.key] = min(first, operation.return_rank)
+            if operation.status != "fail":
+                for is_insertion in self.schema.list_insertion_flags(operation):
+                    if not is_insertion:
+                        evidence.shrinking_keys.add(operation.key)
+                    elif operation.status == "ok":
+                        first = evidence.first_insertion.get(operation.key, NEVER)
+                        evidence.first_insertion[operation.key] = min(first, operation.return_rank)
             evidence.has_match |= _comparison_result(operation) is True
             for field, values in _list_typed_fields(operation, self.schema):
                 if well_typed := [value for value in values if self._shows_type(field, value)]:
