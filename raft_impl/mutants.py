@@ -264,7 +264,9 @@ class LastTimestampWins(Register):
         steps = command.steps if isinstance(command, Transaction) else (command,)
         before = {step.key: self.read(step.key) for step in steps if not isinstance(step, Read)}
         outcome = super()._change(command)
-        for key, previous in before.items() if outcome.error is None else ():
+        if outcome.error is not None:
+            return outcome
+        for key, previous in before.items():
             if self.clock_ns >= self._written_ns.get(key, self.clock_ns):
                 self._written_ns[key] = self.clock_ns
             else:

@@ -51,7 +51,9 @@ class Register:
 
     def restore(self, index: int, state: State) -> None:
         """Replace the state by a snapshot taken after the entry at `index`."""
-        self.applied, self.digest, self._registers = index, state.digest, dict(state.registers)
+        self.applied = index
+        self.digest = state.digest
+        self._registers = dict(state.registers)
         self._sessions = Sessions(self._max_sessions, dict(state.sessions))
 
     def _saved_sessions(self) -> dict[int, Latest]:

@@ -286,7 +286,8 @@ class Tracer:
         """Forget the entries before `index`, which the log has dropped. Leaves no record."""
         del self._hashes[: index - self._base]
         del self._terms[: index - self._base]
-        self._base, self._unsaved = index, max(self._unsaved, index + 1)
+        self._base = index
+        self._unsaved = max(self._unsaved, index + 1)
 
     def configured(self, index: int, configuration: Configuration) -> None:
         """Record the configuration that counts from now on, and the entry that holds it (0: the one started with)."""

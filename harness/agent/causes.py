@@ -11,39 +11,51 @@ from collections.abc import Sequence
 from itertools import islice
 
 _MAX_LENGTH = 500
-_RECENT_LINES, _CRASH_REPORT_LINES, _USAGE_LINES = 30, 300, 1000
-"""How far back to look for an error, for the start of a crash report, and for that of a usage text."""
+_RECENT_LINES = 30
+"""How far back to look for an error."""
+_CRASH_REPORT_LINES = 300
+"""How far back to look for the start of a crash report."""
+_USAGE_LINES = 1000
+"""How far back to look for the start of a usage text."""
 
 _LEVEL = r"\b(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|FATAL|PANIC)\b"
+# A line of a stack trace, such as `  at Main.run(Main.java:7)`, `#3 0x4f2a in main` or `goroutine 1 [running]:`.
 _TRACE = (
     rf"\s+(?!\s|panic: |.*{_LEVEL})|[{{}}\]]$|#\d+ |\S+\(.*\)( ?\[0x\w+\])?$|\w+ +0x[0-9a-f]+$|\.\.\.|-+$|note: "
     r"|goroutine \d+ |created by |\[signal |exit status \d+$|Node\.js v|(?i:(runtime )?stack( ?(back)?trace)?:$)"
     r"|\*\*\* Check failure"
 )
+# For example `Usage: server [options]` or `Usage of etcd:`, but not "usage: 93%".
 _USAGE = r"(?i)\s*usage(:(?! *\d)| of \S+:$|$)"
+# A line that ends a usage text, such as `server: error: no such option` or `2026-07-01 10:00:00 starting`.
 _AFTER_USAGE = rf"(?i:(\S+: )?(error|fatal|panic)\b|traceback|exception|thread ')|\d{{4}}[-/]\d\d|(?!\s|-).*{_LEVEL}"
+# A last word that names no cause, such as `FATAL: server is shutting down`, but not "exiting due to a full disk".
 _FAREWELL = (
     r"(?i)(^|[]:|#*\"-]|\b(error|fatal|warn))\s*([a-z]+ ){0,4}"
     r"(exit(ing|ed| code| status)|aborting|aborted|shut(ting|s)? ?down|stopp(ed|ing)|terminating|(good)?bye)\b"
     r"(?!.*(: [a-z/]+\b(?!=)|because|due to|\berr(or)?\"?[=:]))|--help|non-unwinding panic|that cannot unwind"
 )
+# A level below that of a warning, such as `INFO`, `[INF]` or `"level":"debug"`.
 _ROUTINE = r"\b(?:TRACE|DEBUG|INFO|NOTICE|LOG)\b|\[(?:INF|DBG|Note|System)\]|level\"?[=:]\"?(?:info|debug)| [ID] \| "
+# For example `cannot open wal`, `[FTL] bad state` or `E0701 10:00:00 bad state`.
 _ERROR = (
     r"(?i:error|exception|fatal|panic|assert|\b(fail|corrupt|invalid|refus|denied|mismatch|cannot|can't|could not"
     r"|unable|no such|crit))|\[(ERR|FTL)\]| [CE] \| |^[EF]\d{4} |^[\w.]+\.[A-Z]\w+: "
 )
 _WARNING = r"(?i:\bwarn)|\[WRN\]| W \| "
+# For example `truncating the log` or `rolled back 3 entries`.
 _ABOUT_DATA = r"(?i)truncat|corrupt|discard|conflict|mismatch|checksum|roll(ed|ing)? ?back|overwrit|\btorn\b|missing"
 _CRASH_REPORTS = (
     r"(?i)\bpanic",
     r"(?i)assert|invariant|terminate called|check failed",
     r"(?i)\bfatal\b|(got|by) signal|sanitizer",
 )
-"""What programs print before they die of a signal, most telling first."""
+"""What programs print before they die of a signal, such as "Assertion failed", most telling first."""
 
 _HEADER = r"(?m)(panicked at \S+:|^terminate called .*)\n(?!note: |stack backtrace:)\s*"
+"""A header whose message is on the next line, such as "panicked at src/main.rs:7:5:"."""
 _CAUSES = r"\n+Caused by:\n(?: +\d+: .*\n)*(?: +(?:\d+: )?)"
-"""A header whose message is on the next line, and all but the last text in a list of causes of Rust's `anyhow`."""
+r"""All but the last text in a list of causes of Rust's `anyhow`, such as "\nCaused by:\n  0: no log\n  1: "."""
 
 
 def find_cause(output: str, has_crashed: bool = False) -> str | None:
@@ -52,12 +64,17 @@ def find_cause(output: str, has_crashed: bool = False) -> str | None:
     lines = _drop_usage([line for line in joined.split("\n") if line.strip()])
     messages = (line[:_MAX_LENGTH].strip() for line in reversed(lines) if not re.match(_TRACE, line[:_MAX_LENGTH]))
     latest = [line for line in islice(messages, _CRASH_REPORT_LINES) if not re.search(_FAREWELL, line)]
-    for pattern in _CRASH_REPORTS if has_crashed else ():
-        if reports := [line for line in latest if re.search(pattern, line) and not re.search(_ROUTINE, line)]:
-            return reports[0]
+    if has_crashed:
+        for pattern in _CRASH_REPORTS:
+            if reports := [line for line in latest if re.search(pattern, line) and not re.search(_ROUTINE, line)]:
+                return reports[0]
     notable = [line for line in latest[:_RECENT_LINES] if not re.search(_ROUTINE, line)]
-    if (error := next((line for line in notable if re.search(_ERROR, line)), None)) is None:
-        return next(iter(notable or latest), lines[-1].strip()[:_MAX_LENGTH] if lines else None)
+    error = next((line for line in notable if re.search(_ERROR, line)), None)
+    if error is None:
+        if candidates := notable or latest:
+            return candidates[0]
+        return lines[-1].strip()[:_MAX_LENGTH] if lines else None
+
     # A later line without a level may be a farewell, or the cause in words that are not known here.
     is_last = error is notable[0] or re.search(_LEVEL, notable[0])
     return error if is_last else f"{error[: _MAX_LENGTH // 2]} ... {notable[0]}"[:_MAX_LENGTH]
@@ -67,14 +84,19 @@ def rate_line(line: str) -> int:
     """Return how likely a line is to explain a failure: 0 in a stack trace, and most for a warning about data."""
     if not line.strip() or re.match(_TRACE, line):
         return 0
-    is_warning = re.search(f"{_WARNING}|{_ERROR}", line) and not re.search(_ROUTINE, line)
-    return 1 + bool(is_warning) + bool(re.search(_ABOUT_DATA, line))
+    rating = 1
+    if re.search(f"{_WARNING}|{_ERROR}", line) and not re.search(_ROUTINE, line):
+        rating += 1
+    if re.search(_ABOUT_DATA, line):
+        rating += 1
+    return rating
 
 
 def _drop_usage(lines: Sequence[str]) -> Sequence[str]:
     """Return the lines without the last usage text, whose description of options may mention errors."""
-    starts = (index for index in range(len(lines))[: -_USAGE_LINES - 1 : -1] if re.match(_USAGE, lines[index]))
-    if (start := next(starts, None)) is None:
+    recent = range(len(lines))[-_USAGE_LINES:]
+    start = next((index for index in reversed(recent) if re.match(_USAGE, lines[index])), None)
+    if start is None:
         return lines
     end = next((index for index in range(start, len(lines)) if re.match(_AFTER_USAGE, lines[index])), len(lines))
     return [*lines[:start], *lines[end:]] or [lines[start]]

@@ -117,7 +117,9 @@ def _encode_header(
     member = tarfile.TarInfo(os.fsdecode(b"data/" + path))
     sparse_map = b""
     member.type = {stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFLNK: tarfile.SYMTYPE}.get(stat.S_IFMT(mode), tarfile.REGTYPE)
-    member.mode, member.mtime, member.linkname = stat.S_IMODE(mode), modified_ns // 10**9, os.fsdecode(target)
+    member.mode = stat.S_IMODE(mode)
+    member.mtime = modified_ns // 10**9
+    member.linkname = os.fsdecode(target)
     member.size = sum(end - start for start, end in extents)
     if member.size < size:
         fields = {"major": "1", "minor": "0", "name": member.name, "realsize": str(size)}
@@ -131,7 +133,8 @@ def _encode_header(
 
 def _list_entries(root: bytes, path: bytes = b"") -> Iterator[Entry]:
     """Yield a directory, file or link, and all below it. A descriptor is valid only until the next entry."""
-    status = os.lstat(full := os.path.join(root, path))
+    full = os.path.join(root, path)
+    status = os.lstat(full)
     entry = Entry(path, status.st_mode, status.st_mtime_ns)
     if stat.S_ISDIR(status.st_mode):
         yield entry

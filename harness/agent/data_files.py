@@ -15,11 +15,16 @@ from random import Random
 
 from .mounts import list_mounts
 
-TRUNCATE, FLIP, DELETE, ROLLBACK = KINDS = ("truncate", "flip", "delete", "rollback")
+TRUNCATE = "truncate"
+FLIP = "flip"
+DELETE = "delete"
+ROLLBACK = "rollback"
+KINDS = (TRUNCATE, FLIP, DELETE, ROLLBACK)
 
 ALL_FILES = "**/*"
 COPIES_DIRECTORY = ".copies"
 
+# One component of a path, such as `**` or `*.log`, but not "." or "..".
 _GLOB_PART = r"\*\*|(?!\.\.?(?:/|$))(?:[\w.?\[\]!+=@-]|\*(?!\*))+"
 _MAX_GLOB_LENGTH = 200
 _OWN_FILE_SYSTEMS = ("tmpfs", "fuse")
@@ -30,6 +35,7 @@ _CHUNK_BYTES = 1 << 20
 def is_glob(pattern: object) -> bool:
     """Return whether this is a glob pattern for files that is relative, and never goes up."""
     is_short = isinstance(pattern, str) and len(pattern) <= _MAX_GLOB_LENGTH
+    # For example "wal/**/*.log". The last component must not be "**".
     return is_short and re.fullmatch(rf"(?:(?:{_GLOB_PART})/)*(?!\*\*$)(?:{_GLOB_PART})", str(pattern)) is not None
 
 
@@ -77,7 +83,8 @@ class DataFiles:
         if not (names := self.find(kind, pattern, spared)):
             return None
         random = Random(seed)
-        path = self._data / (name := random.choice(names))
+        name = random.choice(names)
+        path = self._data / name
         size = path.stat().st_size
         if kind == DELETE:
             path.unlink()
@@ -85,7 +92,8 @@ class DataFiles:
         if kind == ROLLBACK:
             shutil.copyfile(self._copies / name, path)  # into the same inode, which keeps its owner
             return f"rolled back {name}, of {size} bytes, to a copy of {path.stat().st_size}"
-        offset = random.randrange(used := _measure_content(path))
+        used = _measure_content(path)
+        offset = random.randrange(used)
         with path.open("r+b") as file:
             if kind == TRUNCATE:
                 file.truncate(offset)
@@ -100,7 +108,8 @@ class DataFiles:
         if not is_glob(pattern):
             raise ValueError(f"{pattern} is not a pattern for files below node.data")
         paths = (path for path in self._data.glob(pattern) if path.resolve() == path and path.is_file())
-        return sorted(name for path in paths if (name := str(path.relative_to(self._data))).isprintable())
+        names = (str(path.relative_to(self._data)) for path in paths)
+        return sorted(name for name in names if name.isprintable())
 
     def _can_change(self, kind: str, name: str) -> bool:
         path = self._data / name

@@ -27,8 +27,9 @@ from .logs import read_last_lines
 from .measurements import ClockShift, DiskCounts, DiskLayerState, Measurement
 from .processes.pid_file import Process, ProcessError, wait_until
 
-DISK, CLOCK = "disk", "clock"
-"""The names of the layers, which are those of their faults."""
+# The layers have the names of their faults.
+DISK = "disk"
+CLOCK = "clock"
 
 LAUNCHER = ".layers/launch"
 """The program, relative to the node's directory, that runs its arguments under the layers."""
@@ -132,14 +133,20 @@ class FaultLayers:
         is written to /proc/1/fd/1 reaches its log. That needs CAP_SYS_ADMIN and CAP_SYS_CHROOT.
         """
         self._root.mkdir(exist_ok=True)
-        options = ["--any-user"] * is_for_image + ["--as-init"] * as_init
+        options = []
+        if is_for_image:
+            options.append("--any-user")
+        if as_init:
+            options.append("--as-init")
         if has_disk:
             if is_machine_shared and not self._disk.is_installed:
                 mounts.create_private_namespace()
             self._disk.start(str(self._data), str(self._disk.socket))
             options += ["--disk-socket", str(self._disk.socket)]
-            for target, name in sorted({str(self._data): ".", **(targets or {})}.items()) if is_for_image else ():
-                options += ["--share-mount", str(self._data / name), target]
+            if is_for_image:
+                shared = {str(self._data): ".", **(targets or {})}
+                for target, name in sorted(shared.items()):
+                    options += ["--share-mount", str(self._data / name), target]
         if clock is not None:
             self._clock_marker.touch()
             options += ["--clock", clock]
@@ -151,7 +158,8 @@ class FaultLayers:
 
     def call(self, layer: str, verb: str, arguments: Mapping[str, object]) -> object:
         """Send a request to the daemon of a layer, and return its reply."""
-        return (self._disk if layer == DISK else self._launcher).call(verb, **arguments)
+        daemon = self._disk if layer == DISK else self._launcher
+        return daemon.call(verb, **arguments)
 
     def sync_baseline(self) -> None:
         """Make everything on the disk durable, and count writes and syncs from here, and points from the first call."""

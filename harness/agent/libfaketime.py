@@ -26,9 +26,11 @@ _DATE_TIMEOUT_S = 1.0
 _GO_BUILD_INFO = b"\xff Go buildinf:"
 """A marker in every Go executable (see Go's package debug/buildinfo)."""
 _WALL_DEADLINES = {
+    # A timerfd with an absolute time, such as "clockid: 0\nticks: 0\nsettime flags: 01".
     "fdinfo/*": r"^clockid: 0\n.*\nsettime flags: 0[13]$",
     "timers": r"^ClockID: 0$",
     # A futex with FUTEX_CLOCK_REALTIME and a timeout, or an absolute clock_nanosleep, on x86-64 and arm64.
+    # For example `202 0x7f10 0x189 0x0 0x7f20` or `230 0x0 0x1 0x7f20`.
     "task/*/syscall": r"^(?:(?:202|98|219|128) \S+ 0x1[08]9 \S+ 0x[^0]|(?:230|115) 0x0 0x1 )",
 }
 """How the files of a process in /proc show a timer or a wait that ends at a time of the wall clock."""

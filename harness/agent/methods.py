@@ -389,7 +389,10 @@ class Agent:
 
     def fill(self, full: bool) -> None:
         """Fill the node's dedicated data disk, or release the space again."""
-        (disk_space.fill if full else disk_space.free)(self._data_directory)
+        if full:
+            disk_space.fill(self._data_directory)
+        else:
+            disk_space.free(self._data_directory)
 
     def read(self, name: str, offset: int) -> dict[str, object]:
         """Return a chunk of a file in the node's directory, in base64, and the offset of the next one, if any.

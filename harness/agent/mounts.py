@@ -15,7 +15,9 @@ _CLONE_NEWNS = 0x20000
 _RECURSIVE_SLAVE = 0x80000 | 0x4000  # MS_SLAVE | MS_REC
 _MS_BIND = 0x1000
 _MNT_DETACH = 0x2
-_OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on all architectures
+# These two system calls have the same numbers on all architectures.
+_OPEN_TREE = 428
+_MOVE_MOUNT = 429
 _AT_FDCWD = -100
 _OPEN_TREE_CLONE = 0x1
 _AT_RECURSIVE = 0x8000
@@ -86,7 +88,8 @@ def run_in_child(work: Callable[[], None]) -> int:
 def _attach_copy(path: Path, namespace: int, target: Path) -> None:
     copy = libc.system_call(_OPEN_TREE, _AT_FDCWD, bytes(path), _OPEN_TREE_CLONE)
     libc.call("setns", namespace, _CLONE_NEWNS)
-    if (target := target.resolve()).stat().st_dev == os.fstat(copy).st_dev:
+    target = target.resolve()
+    if target.stat().st_dev == os.fstat(copy).st_dev:
         return
     below = {mount for mount, _ in list_mounts() if target in mount.parents}
     trees = {

@@ -23,14 +23,17 @@ _INDENTED = r"(?:[ \t].*\n)*+"
 _MESSAGE = r"(?:.*\n){1,30}?"
 _LONG_MESSAGE = rf"{_MESSAGE}[ \t].*\n\Z"
 """More lines of a Python exception's message. They can be told from later output only if the last is indented."""
+# One line, such as `goroutine 1 [running]:`, `main.run(0x1)` or `rax    0x0`.
 _GO_STACK = r"[ \t].*|goroutine \d+ .*|\S+\(.*\)|created by .*|\.\.\..*|\w+ +0x[0-9a-f]+|-+|exit status \d+"
+# A message, and then frames such as "\tat Main.run(Main.java:7)" or "\t... 3 more".
 _JVM_STACK = rf"{_MESSAGE}[ \t]+(?:at |\.\.\. ).*\n{_INDENTED}"
 _IGNORED_EXCEPTION = rf"^Exception ignored .*\nTraceback .*\n{_INDENTED}.*\n"
-"""What Python prints for an error in a destructor, often while it exits."""
+"""What Python prints for an error in a destructor, often while it exits: "Exception ignored in: ..." and a trace."""
 
+# For example `fatal error: out of memory` or `memory allocation of 64 bytes failed`.
 _OUT_OF_MEMORY = r"(?i:out of memory|cannot allocate memory)|MemoryError|AllocError|memory allocation of \d+ bytes"
 _OTHER_CAUSES = r"^SIGQUIT|^KeyboardInterrupt|^ModuleNotFoundError|(?i:address already in use)"
-"""A signal from outside, or a machine on which the program cannot start."""
+"""A signal from outside, such as "SIGQUIT: quit", or a machine on which the program cannot start."""
 
 
 class _Runtime(NamedTuple):
@@ -50,6 +53,10 @@ class _Runtime(NamedTuple):
 
 
 _RUNTIMES = (
+    # panic: bad index
+    # goroutine 1 [running]:
+    # main.main()
+    #     /src/main.go:7 +0x1d
     _Runtime(
         name="a Go panic",
         header=r"panic: |fatal error: |SIG(?:SEGV|BUS|ILL|FPE|ABRT|QUIT): ",
@@ -58,6 +65,9 @@ _RUNTIMES = (
         fatal_status=2,
         fatal_report="",
     ),
+    # thread 'main' panicked at src/main.rs:7:5:
+    # bad index
+    # note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace
     _Runtime(
         name="a Rust panic",
         header=r"thread '.*' (?:\(\d+\) )?panicked at |memory allocation of \d+ bytes failed",
@@ -67,6 +77,10 @@ _RUNTIMES = (
         fatal_report="thread 'main'",
         later_lines=20,
     ),
+    # Exception in thread "main" java.lang.IllegalStateException: bad index
+    #     at Main.main(Main.java:7)
+    # Caused by: java.io.EOFException
+    #     ... 1 more
     _Runtime(
         name="an uncaught JVM exception",
         header=r'Exception in thread ".*" ',
@@ -76,6 +90,9 @@ _RUNTIMES = (
         fatal_report='Exception in thread "main"',
         later_lines=20,
     ),
+    # Traceback (most recent call last):
+    #   File "server.py", line 7, in <module>
+    # ValueError: bad index
     _Runtime(
         name="an uncaught Python exception",
         header=r"(?: +\+ Exception Group )?Traceback \(most recent call last\):$",

@@ -30,14 +30,14 @@ _NOT_DATA = (
     r"|/(hsperfdata_[^/]*|__pycache__)(/|$)"
     r"|[/._-](pid|lock|lck|tmp|temp|conf|cfg|shm(\.\w+)?)$"
 )
-"""Files with these paths are not data, even if they are read back."""
+"""Paths such as /usr/lib/libc.so, /app/__pycache__ or /srv/db.pid are not data, even if they are read back."""
 _OF_THE_HARNESS = (
     r"data|\.(layers|commands|roles|copies|crashes|times)|(other-logs|log-times)\.json|(node|agent)\.log|trace\.jsonl|ends(\.\w+)?|faketime"
     r"|(changed|clock|disk|killed|memory|packets)\.json(\.\w+)*"
 )
-"""The entries of a node's directory that are left out."""
+"""The entries of a node's directory that are left out, such as .layers, node.log or clock.json."""
 _SHARED = r"/(tmp|var(/tmp|/lib)?|home(/[^/]+)?|root|opt|srv|mnt|etc|usr(/local)?)?"
-"""Directories in which other programs have their files too."""
+"""Directories in which other programs have their files too, such as /, /var/lib or /home/alice."""
 
 _MAX_ENTRIES = 20_000
 _MAX_FILES = 64
@@ -120,8 +120,9 @@ class StrayData:
         for pid in pids:
             with suppress(OSError), _act_as_owner(pid):  # it has just exited, or is out of reach
                 self._add_places_of(pid, named if pid == pids[0] else (), private)
-        for path in () if pids else named:
-            self._add_named_place("", path)
+        if not pids:
+            for path in named:
+                self._add_named_place("", path)
         self._marked_ns = time.clock_gettime_ns(_CLOCK_OF_FILES)
 
     def watch(self, is_up: bool = False) -> bool:
@@ -148,11 +149,16 @@ class StrayData:
             for path in sorted(changed, key=changed.__getitem__, reverse=True)[:_MAX_FILES]:
                 with suppress(OSError):
                     file = self._open_file(path, changed[path][1])
-                    if file.modified_ns >= self._marked_ns or file.sample != self._mapped.get(path):
-                        (in_root.append if self._is_in_root(file.descriptor) else self._add_watch)(file)
+                    if file.modified_ns < self._marked_ns and file.sample == self._mapped.get(path):
+                        continue
+                    if self._is_in_root(file.descriptor):
+                        in_root.append(file)
+                    else:
+                        self._add_watch(file)
         if in_root:
             is_closed = threading.Event()
-            (thread := threading.Thread(target=self._follow_restart, args=(in_root, is_closed), daemon=True)).start()
+            thread = threading.Thread(target=self._follow_restart, args=(in_root, is_closed), daemon=True)
+            thread.start()
             self._follower.callback(thread.join)
             self._follower.callback(is_closed.set)
         return bool(self._watched or in_root)
@@ -196,7 +202,8 @@ class StrayData:
     def _may_be_data(self, path: str) -> bool:
         if any(f"{path}/".startswith(f"{ignored}/") for ignored in self._ignored):
             return False
-        if path.startswith(inside := f"{self._directory}/"):
+        inside = f"{self._directory}/"
+        if path.startswith(inside):
             relative = path.removeprefix(inside)
             return not (re.fullmatch(_OF_THE_HARNESS, relative.split("/")[0]) or re.search(_NOT_DATA, f"./{relative}"))
         return bool(re.fullmatch(_SHARED, path)) or not re.search(_NOT_DATA, path)
@@ -210,8 +217,9 @@ class StrayData:
         self._root_device = None if self._list_pids() else os.stat(root).st_dev
         for path in {*list_written_files(pid), *mapped, *named}:
             self._add_named_place(root, path)
-        for path in _list_mounts(pid, private) if private else ():
-            self._add_place(root, path)
+        if private:
+            for path in _list_mounts(pid, private):
+                self._add_place(root, path)
         for path in filter(self._may_be_data, mapped - self._mapped.keys()):
             with suppress(OSError), open(root + path, "rb", opener=_open_quietly) as file:
                 self._mapped[path] = _read_sample(file.fileno())
@@ -250,7 +258,10 @@ class StrayData:
                 continue
             count += len(names)
             for name in names:
-                if re.fullmatch(pattern, name, re.DOTALL) and self._may_be_data(path := str(directory / name)):
+                if not re.fullmatch(pattern, name, re.DOTALL):
+                    continue
+                path = str(directory / name)
+                if self._may_be_data(path):
                     with suppress(OSError):
                         status = os.lstat(f"{route}/{name}")
                         if stat.S_ISREG(status.st_mode):
@@ -262,10 +273,12 @@ class StrayData:
         return os.fstat(descriptor).st_dev == self._root_device
 
     def _keep_open(self, descriptor: int) -> None:
-        (self._root_resources if self._is_in_root(descriptor) else self._resources).callback(os.close, descriptor)
+        resources = self._root_resources if self._is_in_root(descriptor) else self._resources
+        resources.callback(os.close, descriptor)
 
     def _open_file(self, path: str, route: str) -> _WatchedFile:
-        self._keep_open(descriptor := _open_quietly(route, os.O_RDONLY))
+        descriptor = _open_quietly(route, os.O_RDONLY)
+        self._keep_open(descriptor)
         status = os.fstat(descriptor)
         is_overlay = self._is_in_container and status.st_dev in (self._root_device, os.stat("/").st_dev)
         accessed_ns = None if is_overlay else status.st_atime_ns

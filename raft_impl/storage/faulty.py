@@ -82,7 +82,7 @@ class DiskFaults:
         self._report = report
         self._syncs = 0  # since `stall_at` was set
         if evidence.held_bytes:
-            evidence.lost_bytes = evidence.lost_bytes + evidence.held_bytes
+            evidence.lost_bytes += evidence.held_bytes
             evidence.held_bytes = 0
             report()
 

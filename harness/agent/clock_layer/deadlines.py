@@ -131,6 +131,7 @@ class TimedCalls:
 
 def _find_timer_clock(thread: int, timer: int) -> int | None:
     timers = Path(f"/proc/{thread}/timers").read_text(encoding="ascii")
+    # Each timer has several lines, from one such as "ID: 2" to one such as "ClockID: 0".
     match = re.search(rf"^ID: {timer}$.*?^ClockID: (-?\d+)", timers, re.MULTILINE | re.DOTALL)
     return int(match[1]) if match else None
 

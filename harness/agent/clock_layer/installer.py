@@ -21,7 +21,8 @@ STUB_ADDRESS = 0x5500_5B00_0000
 It is just below where the kernel loads position-independent programs, far above the heaps of Go and the JVM, and in a
 range that the address, thread and memory sanitizers leave to the program.
 """
-DUP, PAGE_DESCRIPTOR = 32, -0x5B5B
+DUP = 32
+PAGE_DESCRIPTOR = -0x5B5B
 """The daemon answers `dup(PAGE_DESCRIPTOR)` with the shared page, which thus needs no name in the node's files."""
 
 _CLOSE = 3
@@ -73,7 +74,8 @@ class StubInstaller:
             tracee.resume()
         if tracee.last_stop is not Stop.SYSTEM_CALL:
             return False  # A signal comes first. The call will be reported again.
-        self._followed_threads.add(thread := tracee.thread)
+        thread = tracee.thread
+        self._followed_threads.add(thread)
         try:
             stop = tracee.resume()
         finally:

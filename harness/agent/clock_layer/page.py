@@ -174,13 +174,16 @@ class SharedPage:
         skew = self.current.skews[REALTIME]
         evidence = Evidence(wall_reads=0, monotonic_reads=0, off_ns=None, shown_ns=None, time_ns=None)
         for last, is_skewed in ((setting.last_true, False), (setting.last_skewed, True)):
-            self._copy_reading(last, reading := _Pair())
+            reading = _Pair()
+            self._copy_reading(last, reading)
             shown_ns, elapsed_ns = reading
             if shown_ns:
                 evidence["off_ns"] = skew.offset_after(elapsed_ns) if is_skewed else 0
-                evidence["shown_ns"], evidence["time_ns"] = shown_ns, self._start_ns + elapsed_ns
+                evidence["shown_ns"] = shown_ns
+                evidence["time_ns"] = self._start_ns + elapsed_ns
         # The stub counts a read before it records it, so the counts include the read above.
-        evidence["wall_reads"], evidence["monotonic_reads"] = setting.wall_reads, setting.monotonic_reads
+        evidence["wall_reads"] = setting.wall_reads
+        evidence["monotonic_reads"] = setting.monotonic_reads
         if evidence["shown_ns"] is None and evidence["monotonic_reads"]:
             # A correct program may never ask for the wall time. Its other reads prove that it has the stub.
             evidence["time_ns"] = now_ns = time.monotonic_ns()
@@ -189,7 +192,9 @@ class SharedPage:
 
     def read_for_node(self, clock: int) -> tuple[int, int]:
         """Return seconds and nanoseconds as the node's own read would, and count it as one. Raises OSError."""
-        if error := -self._clock_gettime(clock, result := _Pair()):
+        result = _Pair()
+        error = -self._clock_gettime(clock, result)
+        if error:
             raise OSError(error, os.strerror(error))
         return result[0], result[1]
 

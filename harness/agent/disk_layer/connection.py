@@ -30,7 +30,8 @@ _FEATURES = (
     | protocol.INIT_EXPLICIT_INVAL_DATA
     | protocol.INIT_HANDLE_KILLPRIV_V2
 )
-_NO_PAGES, _TO_END = -1, 0  # as the offset and as the size of an invalidation
+_NO_PAGES = -1  # as the offset of an invalidation
+_TO_END = 0  # as the size of an invalidation
 
 
 class Request:

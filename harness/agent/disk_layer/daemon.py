@@ -236,7 +236,8 @@ def repair(disk: VolatileDisk) -> None:
             _flip_in_store(file, bit)
         page, index = divmod(bit.offset, PAGE_SIZE)
         for batch in file.batches:
-            if isinstance(old := batch.old_pages.get(page), DamagedPage):
+            old = batch.old_pages.get(page)
+            if isinstance(old, DamagedPage):
                 batch.old_pages[page] = old[:index] + bytes([old[index] ^ bit.mask]) + old[index + 1 :]
         file.flipped_bit = None
 

@@ -88,7 +88,9 @@ class VolatileDisk:
 
     def set_attributes(self, inode: Inode, attributes: Attributes) -> None:
         """Change the mode, the owner or the extended attributes."""
-        old, inode.attributes, inode.changed_ns = inode.attributes, attributes, time.time_ns()
+        old = inode.attributes
+        inode.attributes = attributes
+        inode.changed_ns = time.time_ns()
         self.touch(inode)
         if old != attributes:
             self.journal.add_attributes(inode, old)

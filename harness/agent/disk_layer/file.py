@@ -24,7 +24,9 @@ MAX_FILE_SIZE = (1 << 44) - PAGE_SIZE  # as on ext4
 MAX_PAGES_PER_OPERATION = 8192
 """An operation that would have to remember more pages than this is not made undoable."""
 _ZERO_PAGE = bytes(PAGE_SIZE)
-_PAGE_OVERHEAD, _BATCH_OVERHEAD = 128, 512  # generous estimates of what Python needs, in bytes
+# Generous estimates of what Python needs, in bytes.
+_PAGE_OVERHEAD = 128
+_BATCH_OVERHEAD = 512
 
 
 class DamagedPage(bytes):
@@ -186,7 +188,10 @@ class File(Inode):
 
     def drop_dirty_pages(self) -> None:
         """Do what Linux does when a sync fails: the pages stay in the cache, but no later sync writes them."""
-        if self.batches and (batch := self.batches[-1]).sealed_by is None:
+        if not self.batches:
+            return
+        batch = self.batches[-1]
+        if batch.sealed_by is None:
             appended = list_pages(batch.old_size, self.size)
             if len(appended) <= MAX_PAGES_PER_OPERATION:
                 self.dropped_pages = {*batch.old_pages, *appended}
@@ -217,7 +222,8 @@ class File(Inode):
             self.dropped_pages = set()
 
     def _begin_batch(self, discard: Discard | None = None) -> Batch:
-        self.batches.append(batch := Batch(self.size, discard))
+        batch = Batch(self.size, discard)
+        self.batches.append(batch)
         self.undo_size += _BATCH_OVERHEAD
         return batch
 

@@ -118,12 +118,14 @@ class NameHandlers:
 
     def make_node(self, request: Request) -> bytes:
         """Handle MKNOD."""
-        (mode, device), [name] = request.unpack(protocol.MKNOD_IN), request.read_names(protocol.MKNOD_IN)
+        mode, device = request.unpack(protocol.MKNOD_IN)
+        [name] = request.read_names(protocol.MKNOD_IN)
         return self._ids.introduce(self.create_inode(request, name, mode, device=device))
 
     def make_directory(self, request: Request) -> bytes:
         """Handle MKDIR."""
-        [mode], [name] = request.unpack(protocol.MKDIR_IN), request.read_names(protocol.MKDIR_IN)
+        [mode] = request.unpack(protocol.MKDIR_IN)
+        [name] = request.read_names(protocol.MKDIR_IN)
         return self._ids.introduce(self.create_inode(request, name, stat.S_IFDIR | mode))
 
     def make_symbolic_link(self, request: Request) -> bytes:
@@ -133,7 +135,8 @@ class NameHandlers:
 
     def read_link(self, request: Request) -> bytes:
         """Handle READLINK."""
-        if not isinstance(inode := self._ids.get_inode(request.node_id), SymbolicLink):
+        inode = self._ids.get_inode(request.node_id)
+        if not isinstance(inode, SymbolicLink):
             raise RefusedError(errno.EINVAL)
         return inode.target
 
@@ -155,12 +158,14 @@ class NameHandlers:
 
     def rename(self, request: Request) -> bytes:
         """Handle RENAME."""
-        [target_id], (old, new) = request.unpack(protocol.RENAME_IN), request.read_names(protocol.RENAME_IN)
+        [target_id] = request.unpack(protocol.RENAME_IN)
+        old, new = request.read_names(protocol.RENAME_IN)
         return self._move(request.node_id, old, target_id, new, exchange=False)
 
     def rename_with_flags(self, request: Request) -> bytes:
         """Handle RENAME2. The kernel itself enforces RENAME_NOREPLACE."""
-        (target_id, flags), (old, new) = request.unpack(protocol.RENAME2_IN), request.read_names(protocol.RENAME2_IN)
+        target_id, flags = request.unpack(protocol.RENAME2_IN)
+        old, new = request.read_names(protocol.RENAME2_IN)
         if flags & ~(protocol.RENAME_NOREPLACE | protocol.RENAME_EXCHANGE):
             raise RefusedError(errno.EINVAL)
         return self._move(request.node_id, old, target_id, new, exchange=bool(flags & protocol.RENAME_EXCHANGE))
@@ -259,7 +264,7 @@ class AttributeHandlers:
     def set_extended(self, request: Request) -> bytes:
         """Handle SETXATTR."""
         inode = self._ids.get_inode(request.node_id)
-        (size, flags) = request.unpack(protocol.SETXATTR_IN)
+        size, flags = request.unpack(protocol.SETXATTR_IN)
         name, _, value = request.read_rest(protocol.SETXATTR_IN).partition(b"\0")
         _require_supported(name)
         if flags & os.XATTR_REPLACE:
@@ -337,7 +342,10 @@ class FileHandlers:
     def release(self, request: Request) -> bytes:
         """Handle RELEASE, which comes after the last descriptor and mapping of an open file are gone."""
         [handle] = request.unpack(protocol.RELEASE_IN)
-        for counts in (self._ids.opened, *([self._ids.mappable] if handle == _MAPPABLE_HANDLE else [])):
+        counters = [self._ids.opened]
+        if handle == _MAPPABLE_HANDLE:
+            counters.append(self._ids.mappable)
+        for counts in counters:
             counts[request.node_id] -= 1
             if counts[request.node_id] <= 0:
                 del counts[request.node_id]

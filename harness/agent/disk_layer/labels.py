@@ -50,14 +50,17 @@ _MAX_TEMPLATE_LENGTH = 80
 @lru_cache(maxsize=4096)
 def make_template(path: bytes) -> str:
     """Return the path with `#` in place of each number or random word, which differ between generations of a file."""
-    text = re.sub(r"(?<=tmp)[a-z0-9_]{8}\b", "#", re.sub(rb"[^ -~]", b"?", path).decode())
-    return re.sub(r"[A-Za-z0-9]+", lambda word: _mask(word[0]), text)[-_MAX_TEMPLATE_LENGTH:] or "."
+    text = re.sub(rb"[^ -~]", b"?", path).decode()
+    text = re.sub(r"(?<=tmp)[a-z0-9_]{8}\b", "#", text)  # a name from Python's tempfile, such as tmpk3x_9qzw
+    text = re.sub(r"[A-Za-z0-9]+", lambda word: _mask(word[0]), text)
+    return text[-_MAX_TEMPLATE_LENGTH:] or "."
 
 
 def _mask(word: str) -> str:
-    is_hexadecimal = re.fullmatch(r"[0-9a-f]{4,}|(?=.*[0-9])[0-9a-f]+", word)
+    is_hexadecimal = re.fullmatch(r"[0-9a-f]{4,}|(?=.*[0-9])[0-9a-f]+", word)  # such as ffab or 3f, but not db
     has_both_cases = word not in (word.lower(), word.upper())
-    is_random = len(word) >= 6 and has_both_cases and not re.fullmatch(r"[A-Za-z][a-z]+([A-Z][a-z]{2,})*[0-9]*", word)
+    is_camel_case = re.fullmatch(r"[A-Za-z][a-z]+([A-Z][a-z]{2,})*[0-9]*", word)  # such as currentEpoch2
+    is_random = len(word) >= 6 and has_both_cases and not is_camel_case
     return "#" if is_hexadecimal or is_random else re.sub(r"[0-9]+", "#", word)
 
 
@@ -126,9 +129,10 @@ class Labeller:
         return None if template in self._probes else (_format(operation, template, previous), path)
 
     def _move(self, file: _File, path: bytes, is_directory: bool) -> None:
-        for other in self._files.values() if is_directory else ():
-            if other.path.startswith(file.path + b"/"):
-                other.path = path + other.path.removeprefix(file.path)
+        if is_directory:
+            for other in self._files.values():
+                if other.path.startswith(file.path + b"/"):
+                    other.path = path + other.path.removeprefix(file.path)
         file.path = path
 
     def _find(self, inode: Inode) -> _File:

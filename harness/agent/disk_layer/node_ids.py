@@ -40,13 +40,15 @@ class NodeIds:
 
     def get_file(self, node_id: int) -> File:
         """Return the regular file with that id."""
-        if not isinstance(inode := self._inodes.get(node_id), File):
+        inode = self._inodes.get(node_id)
+        if not isinstance(inode, File):
             raise RefusedError(errno.ESTALE)
         return inode
 
     def get_directory(self, node_id: int) -> Directory:
         """Return the directory with that id."""
-        if not isinstance(inode := self._inodes.get(node_id), Directory):
+        inode = self._inodes.get(node_id)
+        if not isinstance(inode, Directory):
             raise RefusedError(errno.ESTALE)
         return inode
 

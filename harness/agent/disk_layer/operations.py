@@ -13,8 +13,11 @@ from .inodes import format_path
 MAX_OPERATIONS = 200
 _MIN_PIECE_SIZE = 32 * PAGE_SIZE
 
-DURABLE, LOST, TORN, FAILED = "durable", "lost", "torn", "failed"
+DURABLE = "durable"
 """An operation is durable unless a power failure has undone it. One that was never synced may be so by chance."""
+LOST = "lost"
+TORN = "torn"
+FAILED = "failed"
 
 
 @dataclass(slots=True)

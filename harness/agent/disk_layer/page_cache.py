@@ -26,7 +26,9 @@ from .connection import Connection, Handler, Request
 from .node_ids import HIDDEN_DIRECTORY, NodeIds
 from .protocol import Opcode
 
-_WRITE_BACK_HANDLE, _LOCK_HANDLE = 2, 3  # those of `handlers` are lower
+# The file handles of `handlers` are lower than these two.
+_WRITE_BACK_HANDLE = 2
+_LOCK_HANDLE = 3
 _WRITE_AND_WAIT = 0x7  # all flags of sync_file_range
 _RELEASE_TIMEOUT_S = 10.0
 
@@ -69,7 +71,8 @@ class PageCache:
         """Sync each file that is to be evicted, for ever. The kernel holds its lock until FSYNC is answered."""
         self._handles[threading.get_native_id()] = _LOCK_HANDLE
         while True:
-            self._invalid.remove(node_id := self._to_lock.get())
+            node_id = self._to_lock.get()
+            self._invalid.remove(node_id)
             self._use_file(node_id, os.fsync)
 
     def run_evictions(self) -> None:

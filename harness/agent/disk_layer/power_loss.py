@@ -89,7 +89,8 @@ def _roll_back(file: File, last_commit: int | None, random: Random | None, midwa
         return _roll_back_to_commit(file, last_commit, random, midway)
     if not file.batches:
         return 0
-    oldest, *later = file.batches[random.randrange(len(file.batches)) :] if random else file.batches
+    first_undone = random.randrange(len(file.batches)) if random else 0
+    oldest, *later = file.batches[first_undone:]
     lost_size = sum(_undo(file, batch) for batch in reversed(later))
     return lost_size + (_tear_freely(file, oldest, random) if random else _undo(file, oldest))
 

@@ -21,8 +21,11 @@ from ..clock_layer.handlers import ClockLayer
 from . import launch_aarch64, launch_x86_64
 from .seccomp import INSTRUCTION, Abi, Listener, Notification, Rule, SystemCall, compile_filter, run_in_thread
 
-EXECUTABLE, LAUNCH_SOCKET, CONTROL_SOCKET = "launch", "launch.sock", "launcher.sock"
-"""The names of the daemon's files."""
+# The names of the daemon's files.
+EXECUTABLE = "launch"
+LAUNCH_SOCKET = "launch.sock"
+CONTROL_SOCKET = "launcher.sock"
+
 EXECUTABLES = {"x86_64": launch_x86_64.CODE, "aarch64": launch_aarch64.CODE}
 
 _SYNC_AND_SYNCFS = {Abi.X86_64: (162, 306), Abi.I386: (36, 344), Abi.AARCH64: (81, 267), Abi.ARM: (36, 373)}
@@ -104,7 +107,9 @@ class Daemon:
                 listener = self._shake_hands(connection)
         except ConnectionError:  # the launcher was killed
             return
-        for notification in listener.receive(self._sync_in_case) if listener else ():
+        if not listener:
+            return
+        for notification in listener.receive(self._sync_in_case):
             if notification.call in _SYNC_CALLS:
                 run_in_thread(self._sync, notification)
             else:

@@ -35,9 +35,12 @@ def find_obstacle(with_clock: bool, parent: Path | None = None) -> str | None:
     faults = "clock faults" if with_clock else "disk faults"
     machine = platform.machine()
     release = platform.release()
-    if machine not in (("x86_64",) if with_clock else EXECUTABLES):
-        return f"{faults} need {'x86-64' if with_clock else 'x86-64 or arm64'}, and this machine is {machine}"
-    major, minor = minimum = _MIN_KERNEL_WITH_CLOCK if with_clock else _MIN_KERNEL
+    if with_clock and machine != "x86_64":
+        return f"{faults} need x86-64, and this machine is {machine}"
+    if not with_clock and machine not in EXECUTABLES:
+        return f"{faults} need x86-64 or arm64, and this machine is {machine}"
+    minimum = _MIN_KERNEL_WITH_CLOCK if with_clock else _MIN_KERNEL
+    major, minor = minimum
     if tuple(map(int, re.findall(r"\d+", release)[:2])) < minimum:
         return f"{faults} need Linux {major}.{minor} or later, and this machine runs {release}"
     try:
@@ -45,7 +48,9 @@ def find_obstacle(with_clock: bool, parent: Path | None = None) -> str | None:
             obstacle = _try_daemon(Path(directory).absolute(), with_clock)
     except (OSError, subprocess.TimeoutExpired) as error:
         obstacle = str(error)
-    return obstacle and f"{faults} do not work here: {obstacle}"
+    if not obstacle:
+        return obstacle
+    return f"{faults} do not work here: {obstacle}"
 
 
 def _try_daemon(directory: Path, with_clock: bool) -> str | None:
@@ -53,8 +58,11 @@ def _try_daemon(directory: Path, with_clock: bool) -> str | None:
         return f"{directory.parent} is mounted with noexec; use a directory from which programs may run"
     package = __name__.rpartition(".")[0]  # the agent has another name on a node
     import_root = Path(__file__).parents[__name__.count(".")]
+    command: list[str | Path] = [sys.executable, "-P", "-m", package, directory]
+    if with_clock:
+        command += ["--clock", "wall"]
     with subprocess.Popen(
-        [sys.executable, "-P", "-m", package, directory, *(("--clock", "wall") if with_clock else ())],
+        command,
         env={**os.environ, "PYTHONPATH": str(import_root)},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,

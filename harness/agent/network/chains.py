@@ -159,7 +159,9 @@ def _has_chain(program: str, chain: str) -> bool:
 
 def _remove_chain(program: str, chain: str) -> bool:
     """Unlink the chain and delete it. Return whether it existed."""
-    if existed := f"\n:{chain} " in (saved := _dump_rules(program)):
+    saved = _dump_rules(program)
+    existed = f"\n:{chain} " in saved
+    if existed:
         jumps = [f"-D {hook} -j {chain}" for hook in _HOOKS if f"-A {hook} -j {chain}\n" in saved]
         _commit_rules(program, [*jumps, f"-F {chain}", f"-X {chain}"])
     return existed

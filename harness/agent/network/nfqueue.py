@@ -323,7 +323,8 @@ class PacketQueue:
         verdict = PacketVerdict(packet.id, REPEAT, packet.mark | (self._marks.twice if twice else self._marks.released))
         if releases_ns[0] <= now_ns:
             return verdict
-        counters.delayed += releases_ns[0] - now_ns >= NOTICEABLE_NS
+        if releases_ns[0] - now_ns >= NOTICEABLE_NS:
+            counters.delayed += 1
         heapq.heappush(self._held, (releases_ns[0], counters.received, verdict))
         return None
 

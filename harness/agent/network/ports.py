@@ -51,13 +51,18 @@ class Port:
             if number == self._number and self._is_reached_at(address)
         )
         states = [read_process_state(owner.pid) for owner in self._owners]
-        if sockets != self._sockets or [state and state.started for state in states] != [
-            owner.started for owner in self._owners
-        ]:
+        start_times = [state.started if state else None for state in states]
+        has_same_owners = start_times == [owner.started for owner in self._owners]
+        if sockets != self._sockets or not has_same_owners:
             # Cached, because scanning the descriptors of all processes takes some milliseconds.
-            self._sockets, self._owners = sockets, _find_socket_owners(sockets, self._candidates())
+            self._owners = _find_socket_owners(sockets, self._candidates())
+            self._sockets = sockets
             states = [*self._owners]
-        return tuple(_describe_listener(state) for state in states if state) or (Listener(),) * bool(sockets)
+
+        listeners = tuple(_describe_listener(state) for state in states if state)
+        if sockets and not listeners:
+            return (Listener(),)  # Something listens, but its process was not found.
+        return listeners
 
     def candidate_endpoints(self) -> tuple[str, ...]:
         """Return each `ADDRESS:PORT` on which the candidate processes listen. Raises OSError."""
@@ -79,6 +84,7 @@ class Port:
         Returns none if the port is open for UDP, over which a node may serve its clients. Raises OSError.
         """
         tables = "".join(path.read_text(encoding="ascii") for path in Path("/proc/net").glob("udp*"))
+        # A socket's line begins like "  12: 0100007F:1F90 ", with the port in hexadecimal.
         if self._number != probe_port and re.search(rf"(?m)^ *\d+: \w+:{self._number:04X} ", tables):
             return []
         sockets = sorted((port, str(address)) for port, address, _ in _list_listening_sockets())
@@ -99,9 +105,12 @@ def _find_socket_owners(sockets: frozenset[int], candidates: Iterable[ProcessSta
     If a socket has no visible owner, the result includes all processes whose descriptors cannot be read.
     """
     names = {f"socket:[{inode}]" for inode in sockets}
+    if not names:
+        return []
+
     all_processes = (state for pid in all_pids() if (state := read_process_state(pid)) is not None)
     deadline = Deadline(_SEARCH_TIMEOUT_S)
-    for processes in (candidates, all_processes) if names else ():
+    for processes in (candidates, all_processes):
         owners = []
         hidden = []
         matched = set[str]()
@@ -114,10 +123,11 @@ def _find_socket_owners(sockets: frozenset[int], candidates: Iterable[ProcessSta
             except OSError:  # it has just ended
                 continue
             matched |= owned
-            owners += [state] if owned else []
+            if owned:
+                owners.append(state)
         if matched == names:
             return owners
-    return owners + hidden if names else []
+    return owners + hidden
 
 
 def _read_descriptor_targets(pid: int) -> Iterator[str]:

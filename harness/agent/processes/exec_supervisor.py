@@ -58,8 +58,11 @@ class BoundedOutput:
 
     def text(self) -> str:
         """Return the output so far, with a marker where a part is missing."""
-        middle = MAX_OUTPUT_BYTES // 2
-        return (self._data[:middle] + _GAP_MARKER * self._has_gap + self._data[middle:]).decode(errors="replace")
+        data = self._data
+        if self._has_gap:
+            middle = MAX_OUTPUT_BYTES // 2
+            data = data[:middle] + _GAP_MARKER + data[middle:]
+        return data.decode(errors="replace")
 
 
 def run_command(command: list[str], variables: dict[str, str], stdin: str, timeout_s: float) -> CommandResult:

@@ -59,7 +59,8 @@ or the index of a log and how many bytes it had by then. The log itself has the 
 """
 _IN_MODIFY = 0x2
 _FILE_TIME_ERROR_NS = 4_000_000
-_MIN_NOTE_PAUSE_S, _PAUSE_PER_NOTE_S = 0.004, 5e-7
+_MIN_NOTE_PAUSE_S = 0.004
+_PAUSE_PER_NOTE_S = 5e-7
 """The pause grows with the number of notes, so that an hour of incessant output takes only a few megabytes."""
 
 
@@ -180,14 +181,16 @@ class _Times:
         for index, path in enumerate(self._logs):
             with suppress(OSError):
                 if (size := os.stat(path).st_size) != self._sizes.get(path, 0):
-                    self._sizes[path], (printed, silent_s) = size, _measure_log(path)
+                    printed, silent_s = _measure_log(path)
+                    self._sizes[path] = size
                     self.note(index, printed, max(0, int(silent_s * 1e9) - _FILE_TIME_ERROR_NS))
 
     def follow(self) -> None:
         """Note all growth, forever. Without inotify, of which a user has few instances, the times are less exact."""
         libc = ctypes.CDLL(None)
         pause_s = _MIN_NOTE_PAUSE_S
-        descriptors = [descriptor] if (descriptor := libc.inotify_init1(os.O_CLOEXEC)) >= 0 else []
+        descriptor = libc.inotify_init1(os.O_CLOEXEC)
+        descriptors = [descriptor] if descriptor >= 0 else []
         while True:
             for path in self._logs:  # each time, because a log may appear later, or be replaced
                 libc.inotify_add_watch(descriptor, os.fsencode(path), _IN_MODIFY)
@@ -204,7 +207,8 @@ def supervise(record: str, orphans: str, command: list[str], variables: dict[str
     `record` and `orphans` are the files for exit statuses, and `output` is the log.
     """
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-    (start, _), times = _measure_log(output), _Times(output)
+    start, _ = _measure_log(output)
+    times = _Times(output)
     times.note_growth()
     times.note("start", 0)
     try:

@@ -108,7 +108,9 @@ class SystemdService(NodeProcess):
     def _exit_statuses(self) -> Iterable[tuple[int, int]]:
         """Return at most one exit: systemd remembers only that of the latest main process."""
         pid, code, status = (int(self._read_property(f"ExecMain{name}") or 0) for name in ("PID", "Code", "Status"))
-        return [(pid, status if code == _CLD_EXITED else -status)] if code else []
+        if not code:
+            return []
+        return [(pid, status if code == _CLD_EXITED else -status)]
 
     def _read_property(self, name: str) -> str:
         """Return a property of the unit, as printed by `systemctl show`."""
@@ -146,7 +148,8 @@ def _find_logged_exits(entries: Sequence[Mapping[str, Any]]) -> dict[str, Proces
     exits = {}
     for entry in entries:
         is_exit = entry.get("EXIT_CODE") == "exited" and entry.get("COMMAND", "ExecStart") == "ExecStart"
-        if is_exit and (own := printed.get(invocation := entry.get("INVOCATION_ID", ""))):
+        invocation = entry.get("INVOCATION_ID", "")
+        if is_exit and (own := printed.get(invocation)):
             silent_s = (int(entry["__REALTIME_TIMESTAMP"]) - int(own[-1]["__REALTIME_TIMESTAMP"])) / 1e6
             ending = ProcessExit(int(own[-1].get("_PID", 0)), int(entry["EXIT_STATUS"]))
             exits[invocation] = add_output(ending, "\n".join(line["MESSAGE"] for line in own), silent_s)
