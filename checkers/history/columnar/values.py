@@ -98,9 +98,10 @@ class ValueTable:
         interned = self.interned
         values: list[object] = []
         for code in codes:
-            if code & KIND == INTERNED:
+            kind = code & KIND
+            if kind == INTERNED:
                 values.append(interned[code >> KIND_BITS])
-            elif code & KIND == INTEGER:
+            elif kind == INTEGER:
                 values.append(code >> KIND_BITS)
             else:
                 values.append(self.value(code))
