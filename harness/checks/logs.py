@@ -1,8 +1,7 @@
-"""Check the fetched logs of a run for lines that match `System.fatal_log_patterns`, and locate a cited line."""
+"""Check the fetched logs of a run for lines that match `System.fatal_log_patterns`."""
 
 from __future__ import annotations
 
-import glob
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
@@ -13,12 +12,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
-from splitbrain.harness.environments.sim.programs.output import decode_line, read_printed_lines
-from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.safety.untrusted import BadRecord, node_files
-from splitbrain.harness.store import PRINTED_LINES
-from splitbrain.harness.stored_runs.run import SavedResults
 
 _MAX_LINE_BYTES = 1 << 20
 """A longer line is searched in pieces."""
@@ -125,36 +119,3 @@ def _build_failure(pattern: str, quotes: Sequence[str]) -> CheckFailure:
     detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {quote}" for quote in others)])
     reason = f"a log line matches the fatal pattern `{short(pattern)}`: {first}"
     return CheckFailure(reason, detail if others else "", DescribedViolation(f"a line matches {pattern}"))
-
-
-class CitedLine(NamedTuple):
-    """A line of a node's log that matched a fatal pattern. The first line has the number 1."""
-
-    path: Path
-    number: int
-
-
-def find_cited_line(run: Path, results: SavedResults) -> CitedLine | None:
-    """Return the line that the check's failure cites as `n1/node.log:12`, if it failed and the run has that log."""
-    if (check := results.checks.get(LOGS)) is None or check.verdict is not Verdict.INVALID:
-        return None
-    if (match := re.search(r"`: ([^/\s]+)/([^/:\0]{1,200}):([1-9][0-9]{0,9}): ", check.reason)) is None:
-        return None
-    paths = (path for path in node_files(run, glob.escape(match[2])) if path.parent.name == match[1])
-    return next((CitedLine(path, int(match[3])) for path in paths), None)
-
-
-def find_printed_s(line: CitedLine | None) -> float | None:
-    """Return the time at which a simulated program printed the line, or None if that was not recorded."""
-    if line is None or line.path.name != "node.log":
-        return None
-    if not (printed := read_printed_lines(line.path.with_name(PRINTED_LINES))):
-        return None
-    try:
-        texts = list(map(decode_line, untrusted.read(line.path).split(b"\n")[line.number - 1 :]))
-    except BadRecord:
-        return None
-    # Equal lines are counted from the end, because only the latest lines of a long log have times.
-    times_ns = [other.time for other in printed if texts[:1] == [other.text]]
-    count = texts.count(texts[0]) if texts else 0
-    return times_ns[-count] / 1e9 if 0 < count <= len(times_ns) else None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -11,21 +11,20 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.crash_data import MAX_BYTES
-from splitbrain.harness.agent.disk_layer.operations import FAILED
 from splitbrain.harness.checks.judge import Results, judge
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Programs
-from splitbrain.harness.environments.crash_recorder import Crash, CrashRecorder
+from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.crash_files import locate_archive, locate_record, read_crashes
 from splitbrain.harness.stored_runs.run import SavedResults
-from splitbrain.harness.timeline.build import find_violation_period
+from splitbrain.harness.timeline.crash_choice import choose_crashes
+from splitbrain.harness.timeline.violation import find_violation_period
 
-_LAST_CRASHES = 3
 _CHECK_LIMIT_S = 3.0
 
 
@@ -63,27 +62,6 @@ async def _save_crashes(recorder: CrashRecorder, results: Results, served_ns: Ma
         kept = await recorder.fetch(replace(crash, no_data=crash.no_data or no_room), archive)
         size += 0 if kept.no_data else archive.stat().st_size
         save(locate_record(run, kept), kept)
-
-
-def choose_crashes(crashes: Sequence[Crash], periods: Sequence[tuple[float, float]], served_s: float) -> list[Crash]:
-    """Return, for each violation, a node's last crashes before its end, and the first since its evidence began.
-
-    Starts that failed are left out, unless the disk failed in them: they would displace the crash that caused them.
-    """
-
-    def is_failed_start(crash: Crash) -> bool:
-        has_error = any(each.outcome == FAILED and each.time > crash.began for each in crash.operations or ())
-        return crash.has_exited and crash.began > served_s and crash.number > 1 and not has_error
-
-    candidates = [crash for crash in crashes if not is_failed_start(crash)]
-    chosen = dict[int, Crash]()
-    earlier = 0
-    for begin_s, end_s in periods:
-        before = [crash for crash in candidates if (crash.began if crash.has_exited else crash.time) <= end_s]
-        first = [crash for crash in before if crash.time >= begin_s][:1]
-        chosen |= {crash.number: crash for crash in (*first, *before[-_LAST_CRASHES:])}
-        earlier = max(earlier, len(before) + crashes[0].number - 1 if before else 0)
-    return [replace(chosen[number], left_out=earlier - len(chosen)) for number in sorted(chosen)]
 
 
 def remove_unless_failed(run: Path, verdict: Verdict) -> None:

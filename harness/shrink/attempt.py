@@ -23,7 +23,8 @@ from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.run import load_results
-from splitbrain.harness.timeline import build as timeline
+from splitbrain.harness.timeline.traces import read_first_leader
+from splitbrain.harness.timeline.violation import violation_s
 
 _SHORT_RECOVERY_S = 6.0
 """The recovery limit of the first try. A test that fails and does not recover is rerun with the full limit."""
@@ -103,7 +104,7 @@ def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproductio
         windows = test.schedule if has_programs and test.schedule is not None else read_artefact(run).schedule
         explicit_test = variants.make_explicit(test, windows, issued)
         at_ns = violation_ns(run, target)
-        leader = timeline.first_leader(run)
+        leader = read_first_leader(run)
     faults = max(len(test.schedule or ()), len(results.faults))
     size = Size(faults, len(issued), len(test.nodes), test.concurrency, test.time_limit_s)
     caveat = _find_caveat(test, results)
@@ -120,7 +121,7 @@ def _shorten_recovery(test: Test) -> Test:
 def violation_ns(run: Path, target: Target) -> int | None:
     """Return the time of a run's violation, relative to the start of its schedule. Raises `BadRecord`."""
     results = load_results(run)
-    at_s = timeline.violation_s(results.with_failure_first(target.signature), target.signature.checker)
+    at_s = violation_s(results.with_failure_first(target.signature), target.signature.checker)
     return None if at_s is None else int(min(max(at_s * 1e9 - (results.began_ns or 0), 0), 1e18))
 
 
@@ -128,7 +129,7 @@ def first_leader(test: Test) -> str | None:
     """Return the node that leads when the test begins, by simulating it without faults and operations."""
     with scratch_directory() as scratch:
         _simulate(variants.with_faults(replace(test, operations=()), (), 1), scratch)
-        return timeline.first_leader(scratch)
+        return read_first_leader(scratch)
 
 
 def _find_caveat(test: Test, results: Results) -> str | None:

@@ -21,7 +21,7 @@ from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Summary
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.stored_runs.run import load_results
-from splitbrain.harness.timeline.build import find_earlier_violations
+from splitbrain.harness.timeline.violation import find_earlier_violations
 
 Status = Callable[[str], AbstractContextManager[Say]]
 """Announces a long task by its title, and yields a function that takes the task's latest state."""

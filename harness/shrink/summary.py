@@ -9,7 +9,7 @@ import msgspec
 
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.impact import Second
-from splitbrain.harness.timeline.build import TimelineEntry
+from splitbrain.harness.timeline.entry import TimelineEntry
 
 SUMMARY = "shrink.json"
 SHRUNK = "shrunk"

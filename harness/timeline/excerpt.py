@@ -13,9 +13,12 @@ from typing import NamedTuple
 
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.stored_runs.logs import MAX_LINE_BYTES, Line, merge_logs, rank_lines, read_logs
+from splitbrain.harness.stored_runs.logs import MAX_LINE_BYTES
 from splitbrain.harness.stored_runs.run import read_results
-from splitbrain.harness.timeline.build import Call, TimelineEntry, list_all_events, list_counterexample_calls, timeline
+from splitbrain.harness.timeline.build import list_all_events, timeline
+from splitbrain.harness.timeline.entry import TimelineEntry
+from splitbrain.harness.timeline.log_lines import Line, merge_logs, rank_lines, read_logs
+from splitbrain.harness.timeline.violation import Call, list_counterexample_calls
 
 _SEARCHED_LINES, _LATEST_LINES, _TELLING_LINES, _MAX_EVENTS = 30_000, 3000, 300, 500
 """How many of the latest lines are searched for telling ones, and how many lines and events an excerpt has."""

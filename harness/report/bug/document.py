@@ -34,8 +34,8 @@ from splitbrain.harness.stored_runs.logs import list_logs
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, load_results, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.program import describe_programs
-from splitbrain.harness.timeline.build import find_violation_period
 from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
+from splitbrain.harness.timeline.violation import find_violation_period
 from splitbrain.harness.workloads import WORKLOADS
 
 README = "README.md"

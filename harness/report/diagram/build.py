@@ -31,7 +31,14 @@ from splitbrain.harness.safety.untrusted import MAX_INTEGER
 from splitbrain.harness.store import HISTORY, RunDirectory
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, load_results, read_events
 from splitbrain.harness.systems.base import has_built_in_nodes
-from splitbrain.harness.timeline import build as timeline
+from splitbrain.harness.timeline.faults import build_fault_entries
+from splitbrain.harness.timeline.violation import (
+    find_earlier_violations,
+    find_fatal_line_s,
+    list_cited_nodes,
+    list_counterexample_calls,
+    violation_s,
+)
 
 _REPETITION_PERIOD_NS = 3_000_000_000
 
@@ -49,7 +56,7 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
     liveness = convert_or_none(results.checks[check].violation, LivenessViolation)
     last_ns = _find_end_ns(run, results, check, liveness)
     has_programs = not has_built_in_nodes(test.system_class)
-    earlier = timeline.find_earlier_violations(results, check)
+    earlier = find_earlier_violations(results, check)
     times_ns = {name: _to_ns(entry.time_s) for name, entry in earlier.items() if _to_ns(entry.time_s) < last_ns}
     recording = _record(test, digest, [*times_ns.values(), last_ns])
     times_ns[check], end_ns = last_ns, recording.end_ns
@@ -60,7 +67,7 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
     for name, time_ns in sorted(times_ns.items(), key=lambda item: item[1]):
         text = short(f"check {name}: {results.checks[name].reason}", MAX_TEXT_LENGTH)
         time_s = min(time_ns, end_ns) / 1e9
-        cited = timeline.list_cited_nodes(results, name)
+        cited = list_cited_nodes(results, name)
         markers.append(Marker(min(time_ns, end_ns), Row(time_s, "violation", text), follows_steps=True))
         if not has_programs:
             states.append(compare_states(time_s, text, recording.states[time_ns], cited))
@@ -84,7 +91,7 @@ def _to_ns(time_s: float) -> int:
 
 def _find_end_ns(run: Path, results: SavedResults, check: str, liveness: LivenessViolation | None) -> int:
     """Return the time of the violation. One without a time lasts to the end of the run, or of its lasting faults."""
-    for time_s in timeline.violation_s(results, check), timeline.find_fatal_line_s(run, results, check):
+    for time_s in violation_s(results, check), find_fatal_line_s(run, results, check):
         if time_s is not None:
             return _to_ns(time_s)
     ends_s = {row.fault: row.end for row in results.fault_rows if liveness and row.fault in liveness.lasting}
@@ -106,13 +113,13 @@ def _record(test: Test, digest: str | None, times_ns: Iterable[int]) -> Recordin
 
 
 def _mark_faults(run: Path, results: SavedResults) -> Iterator[Marker]:
-    for entry, _ in timeline.build_fault_entries(run, results):
+    for entry, _ in build_fault_entries(run, results):
         yield Marker(_to_ns(entry.time_s), Row(entry.time_s, "fault" if entry.kind == "fault" else "heal", entry.text))
 
 
 def _mark_operations(results: SavedResults, check: str) -> Iterator[Marker]:
     """Yield the call and the return of each operation of the counterexample."""
-    for number, call in enumerate(timeline.list_counterexample_calls(results, check)):
+    for number, call in enumerate(list_counterexample_calls(results, check)):
         for time_ns, event in ((call.call_time, "call"), (call.return_time, "return")):
             if time_ns is not None:
                 row = Row(time_ns / 1e9, "operation", f"{event} of {short(call.text)}", CLIENTS)

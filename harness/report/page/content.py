@@ -24,7 +24,6 @@ from splitbrain.checkers.models.replies.normalize import normalize_history
 from splitbrain.checkers.result import Verdict
 from splitbrain.checkers.violation import Counterexample
 from splitbrain.harness.checks.exercised import PointRow, Request
-from splitbrain.harness.checks.logs import find_cited_line
 from splitbrain.harness.clients.base import ANSWERS
 from splitbrain.harness.definition.command_lines import bug_report_command, replay_command
 from splitbrain.harness.definition.options import describe_system
@@ -77,6 +76,7 @@ from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
 from splitbrain.harness.stored_runs.crash_files import read_crashes
 from splitbrain.harness.stored_runs.files import load_row
+from splitbrain.harness.stored_runs.logs import find_cited_line
 from splitbrain.harness.stored_runs.run import (
     SavedResults,
     SavedTest,
@@ -87,8 +87,9 @@ from splitbrain.harness.stored_runs.run import (
     read_test,
 )
 from splitbrain.harness.stored_runs.samples import StatusSample, read_samples
-from splitbrain.harness.timeline.build import find_fatal_line_s, read_fault_rows, violation_s
 from splitbrain.harness.timeline.excerpt import select_excerpt
+from splitbrain.harness.timeline.faults import read_fault_rows
+from splitbrain.harness.timeline.violation import find_fatal_line_s, violation_s
 
 _MAX_FAILED_OPERATIONS = 5
 _MIN_OPERATIONS_FOR_STATISTICS = 100

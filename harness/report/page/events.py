@@ -13,7 +13,7 @@ from splitbrain.harness.report.page.document import encode_json
 from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.stored_runs.crash_files import locate_archive
 from splitbrain.harness.stored_runs.run import SavedResults
-from splitbrain.harness.timeline.build import TimelineEntry
+from splitbrain.harness.timeline.entry import TimelineEntry
 from splitbrain.harness.timeline.excerpt import Excerpt
 
 _TOOLS = (

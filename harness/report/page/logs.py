@@ -6,10 +6,9 @@ from collections import deque
 from itertools import islice
 from pathlib import Path
 
-from splitbrain.harness.checks.logs import CitedLine
 from splitbrain.harness.report.page.document import LogExcerpt, LogLine
 from splitbrain.harness.safety.untrusted import node_files
-from splitbrain.harness.stored_runs.logs import read_lines
+from splitbrain.harness.stored_runs.logs import CitedLine, read_lines
 
 _MAX_LINES = 40
 _CONTEXT_LINES = 20

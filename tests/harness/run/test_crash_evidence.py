@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.environments.crash_recorder import Crash, FileOperation
-from splitbrain.harness.run.crash_evidence import choose_crashes
 from splitbrain.harness.stored_runs.crash_files import locate_archive, read_crashes
+from splitbrain.harness.timeline.crash_choice import choose_crashes
 from splitbrain.harness.timeline.excerpt import merge_timeline
 from support import crashing_store
 from support.compose import find_shell_image

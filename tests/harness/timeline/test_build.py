@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.timeline.build import build_fault_entries
+from splitbrain.harness.timeline.faults import build_fault_entries
 
 
 def describe_repeated_fault(store, **injection):

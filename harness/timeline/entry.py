@@ -1,0 +1,34 @@
+"""A line of a timeline. Its time is in seconds on the history's clock."""
+
+from __future__ import annotations
+
+import math
+from typing import Literal
+
+import msgspec
+
+from splitbrain.harness.safety.untrusted import MAX_INTEGER
+
+Kind = Literal["fault", "heal", "point", "node", "exit", "output", "operation", "violation", "omitted"]
+
+
+class TimelineEntry(msgspec.Struct, frozen=True):
+    """A line of a timeline. An operation is placed at its invocation. `is_evidence` marks proof of the violation.
+
+    `node` is set if the entry is about only that node. The time is infinite if it is not known.
+    """
+
+    time_s: float
+    kind: Kind
+    text: str
+    is_evidence: bool = False
+    node: str = ""
+
+    def __str__(self) -> str:
+        time = f"{self.time_s:8.3f} s" if math.isfinite(self.time_s) else f"{'?':>8} s"
+        return f"{'*' if self.is_evidence else ' '} {time}  {self.kind:<9}  {self.text}"
+
+
+def to_seconds(time_ns: float) -> float:
+    """Convert nanoseconds to seconds, clamping untrusted values so that they cannot overflow."""
+    return max(-MAX_INTEGER, min(time_ns, MAX_INTEGER)) / 1e9  # a file may have integers that no float holds
