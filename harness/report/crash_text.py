@@ -2,23 +2,12 @@
 
 from __future__ import annotations
 
-import math
-
 from splitbrain.harness.agent.disk_layer.operations import DURABLE, MAX_OPERATIONS
 from splitbrain.harness.environments.crash_recorder import Crash, FileOperation
-from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.report.evidence import describe_evidence
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.stored_runs.run import SavedResults
-
-
-def list_causes(crash: Crash, results: SavedResults) -> list[FaultRow]:
-    """Return the faults that were active on the node when it was started again."""
-    return [
-        row
-        for row in results.fault_rows
-        if crash.node in row.nodes and row.begin <= crash.time <= (math.inf if row.end is None else row.end)
-    ]
+from splitbrain.harness.timeline.crash_choice import list_causes
 
 
 def describe_crash(crash: Crash, results: SavedResults) -> str:

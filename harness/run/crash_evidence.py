@@ -1,4 +1,4 @@
-"""Choose the crashes that preceded a run's failures, and keep their file operations and data in the run's directory."""
+"""Keep the file operations and data of the crashes that preceded a run's failures, in the run's directory."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ from splitbrain.harness.timeline.crash_choice import choose_crashes
 from splitbrain.harness.timeline.violation import find_violation_period
 
 _CHECK_LIMIT_S = 3.0
+"""The early check can be short: if it runs out of time, the crashes are kept until the complete check has decided."""
 
 
 async def keep_crashes(
@@ -45,27 +46,39 @@ async def keep_crashes(
 
 
 async def _save_crashes(recorder: CrashRecorder, results: Results, served_ns: Mapping[str, int], run: Path) -> None:
-    dated = {name: getattr(results, name) for name in ("verdict", "reason", "checks", "origin")}
-    saved = msgspec.json.decode(msgspec.json.encode(dated), type=SavedResults)
-    periods = [find_violation_period(saved, name) for name in results.failed_checks] or [(math.inf, math.inf)]
+    periods = _list_violation_periods(results)
     for node in sorted({row.node for row in results.exits}):
         await recorder.record(node)  # nothing may have started it again
-    chosen = [
-        crash
-        for node, crashes in recorder.crashes.items()
-        for crash in choose_crashes(crashes, periods, served_ns.get(node, 0) / 1e9)
-    ]
-    size = 0
-    for crash in sorted(chosen, key=lambda crash: -crash.time):
+    chosen = []
+    for node, crashes in recorder.crashes.items():
+        chosen += choose_crashes(crashes, periods, served_s=served_ns.get(node, 0) / 1e9)
+
+    total_bytes = 0
+    for crash in sorted(chosen, key=lambda crash: -crash.time):  # the latest crashes get the room first
+        no_data = crash.no_data or None
+        if no_data is None and total_bytes >= MAX_BYTES:
+            no_data = f"the run's archives reached the limit of {MAX_BYTES >> 20} MiB"
         archive = locate_archive(run, crash)
-        no_room = f"the run's archives reached the limit of {MAX_BYTES >> 20} MiB" if size >= MAX_BYTES else None
-        kept = await recorder.fetch(replace(crash, no_data=crash.no_data or no_room), archive)
-        size += 0 if kept.no_data else archive.stat().st_size
+        kept = await recorder.fetch(replace(crash, no_data=no_data), archive)
+        if not kept.no_data:
+            total_bytes += archive.stat().st_size
         save(locate_record(run, kept), kept)
+
+
+def _list_violation_periods(results: Results) -> list[tuple[float, float]]:
+    """Return the period of each violation. An unknown verdict counts as a violation after the end of the run."""
+    if not results.failed_checks:
+        return [(math.inf, math.inf)]
+    # The timeline reads results only in their stored form.
+    fields = {name: getattr(results, name) for name in ("verdict", "reason", "checks", "origin")}
+    saved = msgspec.json.decode(msgspec.json.encode(fields), type=SavedResults)
+    return [find_violation_period(saved, name) for name in results.failed_checks]
 
 
 def remove_unless_failed(run: Path, verdict: Verdict) -> None:
     """Remove the crashes of a run whose complete check has found no violation."""
-    for crash in () if verdict is Verdict.INVALID else read_crashes(run):
+    if verdict is Verdict.INVALID:
+        return
+    for crash in read_crashes(run):
         locate_archive(run, crash).unlink(missing_ok=True)
         locate_record(run, crash).unlink()

@@ -27,15 +27,21 @@ def read_log_times(run: Path) -> dict[str, LogTimes]:
 
 def list_logs(run: Path) -> list[Path]:
     """Return the output of each node, and the other logs that its adapter names."""
-    others = [
-        path
-        for node, times in read_log_times(run).items()
-        for name in sorted(times.logs.keys() - {"node.log"})[:_MAX_LOGS_PER_NODE]
-        if re.fullmatch(r"[^/\0]{1,200}", name) and name.strip(".")
-        for path in node_files(run, glob.escape(name))
-        if path.parent.name == node
-    ]
-    return sorted([*node_files(run, "node.log"), *others])
+    logs = node_files(run, "node.log")
+    for node, times in read_log_times(run).items():
+        for name in sorted(times.logs.keys() - {"node.log"})[:_MAX_LOGS_PER_NODE]:
+            if path := _find_log(run, node, name):
+                logs.append(path)
+    return sorted(logs)
+
+
+def _find_log(run: Path, node: str, name: str) -> Path | None:
+    """Return the regular file of that name in the node's directory, if there is one. Both names are untrusted."""
+    is_file_name = re.fullmatch(r"[^/\0]{1,200}", name) and name.strip(".")
+    if not is_file_name:
+        return None
+    paths = {path.parent.name: path for path in node_files(run, glob.escape(name))}
+    return paths.get(node)
 
 
 def read_lines(path: Path, offset: int = 0) -> Iterator[tuple[int, str]]:
@@ -47,7 +53,10 @@ def read_lines(path: Path, offset: int = 0) -> Iterator[tuple[int, str]]:
             length = len(line)
             while not rest.endswith(b"\n") and (rest := file.readline(MAX_LINE_BYTES)):
                 length += len(rest)
-            yield offset, line.decode(errors="replace").rstrip("\r\n") + ("..." if length > len(line) + 1 else "")
+            text = line.decode(errors="replace").rstrip("\r\n")
+            if length > len(line) + 1:  # more than the newline was cut off
+                text += "..."
+            yield offset, text
             offset += length
 
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import math
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
 from splitbrain.harness.safety.untrusted import MAX_INTEGER
+
+MAX_CAUSE_LENGTH = 300
+"""The texts of violations and exits may be longer than others, since they say what went wrong."""
 
 Kind = Literal["fault", "heal", "point", "node", "exit", "output", "operation", "violation", "omitted"]
 
@@ -26,7 +29,15 @@ class TimelineEntry(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         time = f"{self.time_s:8.3f} s" if math.isfinite(self.time_s) else f"{'?':>8} s"
-        return f"{'*' if self.is_evidence else ' '} {time}  {self.kind:<9}  {self.text}"
+        mark = "*" if self.is_evidence else " "
+        return f"{mark} {time}  {self.kind:<9}  {self.text}"
+
+
+class Span(NamedTuple):
+    """An entry, and the time until which it has an effect. Only the start of a fault has such a time."""
+
+    entry: TimelineEntry
+    until_s: float = -math.inf
 
 
 def to_seconds(time_ns: float) -> float:

@@ -20,11 +20,20 @@ from splitbrain.harness.timeline.entry import TimelineEntry
 from splitbrain.harness.timeline.log_lines import Line, merge_logs, rank_lines, read_logs
 from splitbrain.harness.timeline.violation import Call, list_counterexample_calls
 
-_SEARCHED_LINES, _LATEST_LINES, _TELLING_LINES, _MAX_EVENTS = 30_000, 3000, 300, 500
-"""How many of the latest lines are searched for telling ones, and how many lines and events an excerpt has."""
+_SEARCHED_LINES = 30_000
+"""How many of the latest lines are searched for telling ones."""
+
+# An excerpt has at most this many lines and events.
+_LATEST_LINES = 3000
+_TELLING_LINES = 300
+_MAX_EVENTS = 500
+
+# These limits keep the highlights to about a screen.
 _HIGHLIGHTED_LINES = 14
 _EARLY_FAULTS = 4
+_LAST_CALLS = 3
 _LINES_PER_CALL = 3
+
 _LINE_LENGTH = 400
 _DATING_ERROR_NS = 5_000_000
 """A line may be dated a little after what it has caused."""
@@ -44,6 +53,11 @@ class Excerpt(NamedTuple):
         return f"Left out: later events, and {self.line_count - shown:,} of the {self.line_count:,} log lines."
 
 
+class _Row(NamedTuple):
+    entry: TimelineEntry
+    is_highlighted: bool
+
+
 def merge_timeline(run: Path) -> Iterator[TimelineEntry]:
     """Yield all events and log lines in the order of time. Lines whose time is unknown come last."""
     results = read_results(run)
@@ -56,54 +70,85 @@ def select_excerpt(run: Path, signature: Signature | None = None, end_s: float =
     """Return what preceded the violation with that signature, by default the first; or `end_s`, if it has no time."""
     results = read_results(run)
     summary = [entry for entry in timeline(run, signature) if entry.kind not in ("output", "omitted")]
-    end_s = summary[-1].time_s if summary and summary[-1].kind == "violation" and summary[-1].is_evidence else end_s
-    logs = read_logs(run, results.origin if results else None).values()
-    # Each log has its own share, so that a chatty node does not displace the others.
-    tails = [deque[Line](maxlen=max(1, _SEARCHED_LINES // len(logs))) for _ in logs]
-    count = 0
-    for tail, log in zip(tails, logs, strict=True):
+    if summary and summary[-1].kind == "violation" and summary[-1].is_evidence:
+        end_s = summary[-1].time_s
+
+    calls: Sequence[Call] = ()
+    if results is not None:
+        check = signature.checker if signature else None
+        calls = list_counterexample_calls(results.with_failure_first(signature), check)
+
+    logs = read_logs(run, results.origin if results else None)
+    tails, line_count = _read_tails(logs.values(), end_s)
+    events = [entry for entry in list_all_events(run, results) if entry.time_s <= end_s]
+
+    rows = _select_lines(tails, _find_begin_s(summary), calls)
+    rows += _select_other_events(events[-_MAX_EVENTS:], summary)
+    rows += [_Row(entry, is_highlighted=True) for entry in summary]
+    rows.sort(key=lambda row: row.entry.time_s)
+    highlights = {index for index, row in enumerate(rows) if row.is_highlighted}
+    return Excerpt([row.entry for row in rows], highlights, line_count)
+
+
+def _read_tails(logs: Collection[Iterator[Line]], end_s: float) -> tuple[list[list[Line]], int]:
+    """Return the last lines of each log up to `end_s`, and the total number of lines in the logs."""
+    tails = []
+    line_count = 0
+    for log in logs:
+        # Each log has its own share, so that a chatty node does not displace the others.
+        tail = deque[Line](maxlen=max(1, _SEARCHED_LINES // len(logs)))
         for line in log:
-            count += 1
+            line_count += 1
             if line.time_s <= end_s + _DATING_ERROR_NS / 1e9:
                 tail.append(line)
+        tails.append(list(tail))
+    return tails, line_count
+
+
+def _select_lines(tails: Sequence[Sequence[Line]], begin_s: float, calls: Sequence[Call]) -> list[_Row]:
+    """Return the latest lines of each log, the most telling lines since `begin_s`, and lines during the calls."""
+    if not tails:
+        return []
+    share = max(1, _LATEST_LINES // len(tails))
+    latest_ids = {id(line) for tail in tails for line in tail[-share:]}
+
     lines = list(merge_logs(tails))
-    latest = {id(line) for tail in tails for line in list(tail)[-max(1, _LATEST_LINES // len(tails)) :]}
-    ranked = rank_lines(lines, _find_begin_s(summary))
-    calls = (
-        list_counterexample_calls(results.with_failure_first(signature), signature.checker if signature else None)
-        if results
-        else ()
-    )
+    ranked = rank_lines(lines, begin_s)
     highlighted = {*ranked[:_HIGHLIGHTED_LINES], *_find_lines_during(calls, lines)}
     telling = {*ranked[:_TELLING_LINES], *highlighted}
-    marked = [
-        (_build_entry(line, _LINE_LENGTH), index in highlighted)
+    return [
+        _Row(_build_entry(line, _LINE_LENGTH), is_highlighted=index in highlighted)
         for index, line in enumerate(lines)
-        if index in telling or id(line) in latest
+        if index in telling or id(line) in latest_ids
     ]
-    events = [entry for entry in list_all_events(run, results) if entry.time_s <= end_s][-_MAX_EVENTS:]
-    known = {(entry.time_s, entry.kind) for entry in summary}
-    # What followed the counterexample's first operation may be long before the last events.
-    first_s = next((entry.time_s for entry in summary if entry.is_evidence), math.inf)
-    early = [entry for entry in events if entry.time_s > first_s and entry.kind in ("fault", "heal")][:_EARLY_FAULTS]
-    shown = early if summary else events[-_HIGHLIGHTED_LINES:]
-    marked += [(entry, entry in shown) for entry in events if (entry.time_s, entry.kind) not in known]
-    marked += [(entry, True) for entry in summary]
-    marked.sort(key=lambda pair: pair[0].time_s)
-    return Excerpt([entry for entry, _ in marked], {index for index, pair in enumerate(marked) if pair[1]}, count)
+
+
+def _select_other_events(events: Sequence[TimelineEntry], summary: Sequence[TimelineEntry]) -> list[_Row]:
+    """Return the events that the summary lacks."""
+    highlighted = _find_early_faults(events, summary) if summary else events[-_HIGHLIGHTED_LINES:]
+    summarized = {(entry.time_s, entry.kind) for entry in summary}
+    others = [entry for entry in events if (entry.time_s, entry.kind) not in summarized]
+    return [_Row(entry, is_highlighted=entry in highlighted) for entry in others]
+
+
+def _find_early_faults(events: Sequence[TimelineEntry], summary: Sequence[TimelineEntry]) -> list[TimelineEntry]:
+    """Return the faults right after the first evidence, which may be long before the faults of the summary."""
+    evidence_s = next((entry.time_s for entry in summary if entry.is_evidence), math.inf)
+    faults = [entry for entry in events if entry.time_s > evidence_s and entry.kind in ("fault", "heal")]
+    return faults[:_EARLY_FAULTS]
 
 
 def _find_lines_during(calls: Sequence[Call], lines: Sequence[Line]) -> Iterator[int]:
     """Yield the indexes of the last lines that were printed during each of the last operations."""
-    for call in calls[-_LINES_PER_CALL:]:
+    for call in calls[-_LAST_CALLS:]:
         if call.call_time is not None and call.return_time is not None:
-            period_ns = call.call_time, call.return_time + _DATING_ERROR_NS
-            first, end = (bisect_left(lines, time_ns, key=lambda line: line.time_s * 1e9) for time_ns in period_ns)
+            first = bisect_left(lines, call.call_time, key=lambda line: line.time_s * 1e9)
+            end = bisect_left(lines, call.return_time + _DATING_ERROR_NS, key=lambda line: line.time_s * 1e9)
             yield from range(first, end)[-_LINES_PER_CALL:]
 
 
 def _find_begin_s(summary: Sequence[TimelineEntry]) -> float:
-    """Return from when on log lines are highlighted: from the first event of the summary that is no election."""
+    """Return from when on log lines are highlighted: from the first fault or operation of the summary."""
     return next((entry.time_s for entry in summary if entry.kind in ("fault", "operation")), -math.inf)
 
 

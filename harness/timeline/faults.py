@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.nemesis.faults.events import EventFault, correct_delay
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import node_files
 from splitbrain.harness.store import HISTORY
@@ -22,20 +23,33 @@ from splitbrain.harness.stored_runs.run import (
     SavedResults,
     read_events,
 )
-from splitbrain.harness.timeline.entry import TimelineEntry
+from splitbrain.harness.timeline.entry import Span, TimelineEntry, to_seconds
 from splitbrain.harness.timeline.traces import read_trace_events
 
 
-def build_fault_entries(run: Path, results: SavedResults) -> Iterator[tuple[TimelineEntry, float]]:
-    """Yield an entry for the start and the end of each fault, with the time until which the entry is relevant.
+def build_fault_entries(run: Path, results: SavedResults) -> Iterator[Span]:
+    """Yield an entry for the start and the end of each fault.
 
     The start is when the harness began to inject the fault: a node can still acknowledge a write just before it dies.
     """
     for row in read_fault_rows(run, results):
-        text = short(f"{row.fault}: {row.resolved}") + ("" if row.proved else " (no evidence)")
-        yield TimelineEntry(row.begin, "fault", text), math.inf if row.end is None else row.end
-        if row.end is not None:
-            yield TimelineEntry(row.end, "heal", f"{short(row.fault)} ends"), -math.inf
+        text = short(f"{row.fault}: {row.resolved}")
+        if not row.proved:
+            text += " (no evidence)"
+        start = TimelineEntry(row.begin, "fault", text)
+        if row.end is None:
+            yield Span(start, until_s=math.inf)
+        else:
+            yield Span(start, until_s=row.end)
+            yield Span(TimelineEntry(row.end, "heal", f"{short(row.fault)} ends"))
+
+
+def build_point_entries(results: SavedResults) -> Iterator[TimelineEntry]:
+    """Yield an entry for each fault that was injected while a node was held at a crash point."""
+    for row in results.fault_rows:
+        if point := row.point:
+            text = short(f"{point.node} is held at `{point.name}`, on {point.path}")
+            yield TimelineEntry(to_seconds(point.time_ns), "point", text, node=point.node)
 
 
 def build_power_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
@@ -57,24 +71,37 @@ def read_fault_rows(run: Path, results: SavedResults) -> list[FaultRow]:
     def read_times_s(node: str, kind: str) -> list[float]:
         return sorted(event.time_s(results.origin) for event in read_trace_events(traces[node], [kind]))
 
-    def measure_ms(row: FaultRow, kind: str) -> float | None:
+    def measure_delay_ms(row: FaultRow, kind: str) -> float | None:
         times_s = read_times_s(row.nodes[0], kind)
-        count = bisect_right(times_s, row.begin)
-        return (row.begin - times_s[count - 1]) * 1e3 if count else None
+        earlier_count = bisect_right(times_s, row.begin)
+        if not earlier_count:
+            return None
+        trigger_s = times_s[earlier_count - 1]
+        return (row.begin - trigger_s) * 1e3
 
     @cache
     def can_measure(node: str) -> bool:
-        boot = next(read_trace_events(traces[node], ["boot"]), None) if node in traces else None
-        return boot is not None and (boot.has_clock_of(results.origin) if results.origin else boot.clock == "virtual")
+        return node in traces and _has_clock_of_history(traces[node], results.origin)
 
-    return [
-        replace(row, resolved=correct_delay(row.resolved, partial(measure_ms, row)))
-        if row.fault == EventFault.name and row.nodes and can_measure(row.nodes[0])
-        else row
-        for row in results.fault_rows
-    ]
+    def correct(row: FaultRow) -> FaultRow:
+        if row.fault != EventFault.name or not row.nodes or not can_measure(row.nodes[0]):
+            return row
+        return replace(row, resolved=correct_delay(row.resolved, partial(measure_delay_ms, row)))
+
+    return [correct(row) for row in results.fault_rows]
+
+
+def _has_clock_of_history(trace: Path, origin: Origin | None) -> bool:
+    """Return whether the times in the trace can be compared with those of the faults."""
+    boot = next(read_trace_events(trace, ["boot"]), None)
+    if boot is None:
+        return False
+    if origin is None:
+        return boot.clock == "virtual"
+    return boot.has_clock_of(origin)
 
 
 def recover_faults(run: Path) -> object:
-    """Return the faults of a run that has no results, as those would have them."""
-    return msgspec.json.decode(msgspec.json.encode(fault_rows(read_events(run / HISTORY) or ())))
+    """Return the faults in the history of a run without results, in the form of `SavedResults.faults`."""
+    rows = fault_rows(read_events(run / HISTORY) or ())
+    return msgspec.json.decode(msgspec.json.encode(rows))

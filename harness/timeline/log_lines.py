@@ -1,4 +1,12 @@
-"""Date the log lines of a run's nodes, and pick those that are most likely to explain a failure."""
+"""Date the log lines of a run's nodes, and pick those that are most likely to explain a failure.
+
+A line gets its time from the first of these records that its log has:
+
+1. the time that the simulator noted for each line of a program;
+2. the *marks* in `log-times.json`, each of which says how many bytes the log had at some time;
+3. the timestamps that the built-in Raft prints;
+4. the samples of the node's status, which serve as coarser marks.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +15,9 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from math import inf
+from io import BytesIO
+from itertools import islice
+from math import inf, isfinite
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,7 +25,8 @@ import msgspec
 
 from splitbrain.harness.agent.causes import rate_line
 from splitbrain.harness.agent.processes.supervisor import HEAD_BYTES, MAX_GAP_BYTES, find_gap
-from splitbrain.harness.environments.sim.programs.output import decode_line, read_printed_lines
+from splitbrain.harness.environments.log_times import LogTimes
+from splitbrain.harness.environments.sim.programs.output import PrintedLine, decode_line, read_printed_lines
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
@@ -25,14 +36,21 @@ from splitbrain.harness.stored_runs.samples import read_samples
 
 _TEMPLATE_LENGTH = 200
 
+_Mark = tuple[int, int]
+"""A time in nanoseconds, and the number of bytes that had been written to a log by then."""
+
 
 class Line(NamedTuple):
-    """A line that was printed by `time_s`, which is infinite if it is not known. `log` is the name of its file."""
+    """A line that was printed by `time_s`, which is infinite if it is not known. `log` is the name of its file.
+
+    `number` counts the lines of the file from 1. A simulated line has no number if its own time was not recorded.
+    """
 
     time_s: float
     node: str
     log: str
     text: str
+    number: int | None
 
     def __str__(self) -> str:
         return f"{self.node}: {self.text}" if self.log == "node.log" else f"{self.node}/{self.log}: {self.text}"
@@ -45,66 +63,117 @@ class _Timestamp(msgspec.Struct):
 
 
 def read_logs(run: Path, origin: Origin | None) -> dict[Path, Iterator[Line]]:
-    """Return the lines of each log in the order of time, by the most exact record of that."""
+    """Return the lines of each log in the order of time."""
     times = read_log_times(run)
     samples = read_samples(run)
     logs = {}
     for path in list_logs(run):
         node = path.parent.name
-        is_output = path.name == "node.log"
-        marks = times[node].logs.get(path.name) if node in times else None
-        sampled = [(sample.time, sample.log_bytes) for sample in samples if sample.node == node and is_output]
-        if is_output and path.with_name(PRINTED_LINES).exists():
-            logs[path] = _read_simulated_lines(path)
-        elif not marks and origin and is_output and (not sampled or path.with_name("trace.jsonl").exists()):
-            logs[path] = _time_by_timestamps(path, origin)
+        marks = times.get(node, LogTimes()).logs.get(path.name, ())
+        if path.name == "node.log":
+            sampled = [(sample.time, sample.log_bytes) for sample in samples if sample.node == node]
+            logs[path] = _read_output(path, marks, sampled, origin)
         else:
-            logs[path] = _time_by_marks(path, marks or sampled)
+            logs[path] = _time_by_marks(path, _drop_outdated_marks(marks))
     return logs
+
+
+def date_line(run: Path, cited: CitedLine, origin: Origin | None) -> float | None:
+    """Return when the line was printed, in seconds. None if the time is unknown."""
+    for line in read_logs(run, origin).get(cited.path, ()):
+        if line.number == cited.number:
+            return line.time_s if isfinite(line.time_s) else None
+    return None
 
 
 def merge_logs(logs: Iterable[Iterable[Line]]) -> Iterator[Line]:
     return heapq.merge(*logs, key=lambda line: line.time_s)
 
 
+def _read_output(path: Path, marks: Sequence[_Mark], sampled: Sequence[_Mark], origin: Origin | None) -> Iterator[Line]:
+    """Return the lines of a `node.log`, dated by the most exact record that the node has."""
+    if path.with_name(PRINTED_LINES).exists():
+        return _read_simulated_lines(path)
+    if marks:
+        return _time_by_marks(path, marks)
+    is_raft = path.with_name("trace.jsonl").exists()
+    if origin and (is_raft or not sampled):
+        return _time_by_timestamps(path, origin)
+    return _time_by_marks(path, sampled)
+
+
 def _read_simulated_lines(path: Path) -> Iterator[Line]:
-    """Only the latest lines of a long log have times. The others were printed by the first of these."""
+    """Yield the lines that are not blank. Only the latest have recorded times; the others get the earliest of these."""
     node = path.parent.name
     printed = read_printed_lines(path.with_name(PRINTED_LINES))
-    untimed = sum(bool(text.strip()) for _, text in read_lines(path)) - len(printed)
-    for _, text in zip(range(untimed), (text for _, text in read_lines(path) if text.strip()), strict=False):
-        yield Line(printed[0].time / 1e9 if printed else inf, node, path.name, text)
-    yield from (Line(line.time / 1e9, node, path.name, line.text) for line in printed)
+
+    line_count = sum(1 for _ in _read_texts(path))
+    untimed_count = max(0, line_count - len(printed))
+    earliest_s = printed[0].time / 1e9 if printed else inf
+    for text in islice(_read_texts(path), untimed_count):
+        yield Line(earliest_s, node, path.name, text, number=None)
+
+    for line, number in zip(printed, _find_line_numbers(path, printed), strict=True):
+        yield Line(line.time / 1e9, node, path.name, line.text, number)
 
 
-def _time_by_marks(path: Path, marks: Sequence[tuple[int, int]]) -> Iterator[Line]:
-    """Yield each line with the time of the first mark that counts it. A mark has a time and a number of bytes."""
+def _read_texts(path: Path) -> Iterator[str]:
+    return (text for _, text in read_lines(path) if text.strip())
+
+
+def _find_line_numbers(path: Path, printed: Sequence[PrintedLine]) -> list[int | None]:
+    """Return the number that each recorded line has in the log, or None if the log lacks the line."""
+    numbers_by_text: dict[str, list[int]] = {line.text: [] for line in printed}
+    with suppress(BadRecord):
+        for number, text in enumerate(map(decode_line, BytesIO(untrusted.read(path))), 1):
+            if text in numbers_by_text:
+                numbers_by_text[text].append(number)
+
+    # Equal lines are paired from the end, because only the latest lines of a long log are recorded.
+    numbers = []
+    for line in reversed(printed):
+        unpaired = numbers_by_text[line.text]
+        numbers.append(unpaired.pop() if unpaired else None)
+    return numbers[::-1]
+
+
+def _drop_outdated_marks(marks: Sequence[_Mark]) -> Sequence[_Mark]:
+    """Return the marks since the log last shrank. A program may replace or empty a log that it writes itself."""
+    sizes = [size for _, size in marks]
+    for index in reversed(range(1, len(marks))):
+        if sizes[index] < sizes[index - 1]:
+            return marks[index:]
+    return marks
+
+
+def _time_by_marks(path: Path, marks: Sequence[_Mark]) -> Iterator[Line]:
+    """Yield each line with the time of the first mark that counts its first byte."""
+    # The middle of a long log has been removed, but the marks count those bytes too.
     tail_offset = removed = 0
     with suppress(OSError), path.open("rb") as file:
         file.seek(HEAD_BYTES)
         tail_offset, removed = find_gap(file.read(MAX_GAP_BYTES))
-    # The program may have replaced or emptied one of its other logs. Only the marks since then apply.
-    first = max((index for index in range(1, len(marks)) if marks[index][1] < marks[index - 1][1]), default=0)
-    remaining = iter(sorted(marks if path.name == "node.log" else marks[first:]))
+
     node = path.parent.name
     name = path.name
-    time_s = -inf
-    end = 0.0
-    for offset, text in read_lines(path):
-        while end <= (offset + removed if offset >= tail_offset else offset):
-            time_ns, end = next(remaining, (inf, inf))
-            time_s = time_ns / 1e9
-        yield Line(time_s, node, name, text)
+    remaining = iter(sorted(marks))
+    mark_ns = -inf
+    mark_bytes = 0.0
+    for number, (offset, text) in enumerate(read_lines(path), 1):
+        bytes_before = offset + removed if offset >= tail_offset else offset
+        while mark_bytes <= bytes_before:
+            mark_ns, mark_bytes = next(remaining, (inf, inf))
+        yield Line(mark_ns / 1e9, node, name, text, number)
 
 
 def _time_by_timestamps(path: Path, origin: Origin) -> Iterator[Line]:
-    """Lines without a `time_ns`, such as a traceback, get the previous time."""
-    time_s = None
+    """Yield each line with its own `time_ns`. Other lines, such as those of a traceback, get the previous time."""
+    time_s = inf
     decode = msgspec.json.Decoder(_Timestamp).decode
-    for _, text in read_lines(path):
+    for number, (_, text) in enumerate(read_lines(path), 1):
         with suppress(msgspec.DecodeError, RecursionError):
             time_s = (decode(text).time_ns - origin.wall_ns) / 1e9
-        yield Line(inf if time_s is None else time_s, path.parent.name, path.name, text)
+        yield Line(time_s, path.parent.name, path.name, text, number)
 
 
 def rank_lines(lines: Sequence[Line], since_s: float) -> list[int]:
@@ -112,24 +181,9 @@ def rank_lines(lines: Sequence[Line], since_s: float) -> list[int]:
 
     Of lines with the same `rate_line`, the rarest comes first, and then the latest.
     """
+    # Lines are alike if they differ only in words with digits: `n2 leads term 7` becomes `# leads term #`.
     templates = [re.sub(r"\w*\d\w*", "#", line.text[:_TEMPLATE_LENGTH]) for line in lines]
     counts = Counter(templates)
     latest = {template: index for index, template in enumerate(templates) if lines[index].time_s >= since_s}
     ratings = {index: rating for index in latest.values() if (rating := rate_line(lines[index].text))}
     return sorted(ratings, key=lambda index: (-ratings[index], counts[templates[index]], -index))
-
-
-def find_printed_s(line: CitedLine | None) -> float | None:
-    """Return the time at which a simulated program printed the line, or None if that was not recorded."""
-    if line is None or line.path.name != "node.log":
-        return None
-    if not (printed := read_printed_lines(line.path.with_name(PRINTED_LINES))):
-        return None
-    try:
-        texts = list(map(decode_line, untrusted.read(line.path).split(b"\n")[line.number - 1 :]))
-    except BadRecord:
-        return None
-    # Equal lines are counted from the end, because only the latest lines of a long log have times.
-    times_ns = [other.time for other in printed if texts[:1] == [other.text]]
-    count = texts.count(texts[0]) if texts else 0
-    return times_ns[-count] / 1e9 if 0 < count <= len(times_ns) else None

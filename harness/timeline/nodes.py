@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from splitbrain.harness.checks.node_exits import ExitRow
 from splitbrain.harness.environments.log_times import LogTimes
@@ -17,7 +18,7 @@ from splitbrain.harness.stored_runs.run import (
     convert_or_none,
 )
 from splitbrain.harness.stored_runs.samples import read_samples
-from splitbrain.harness.timeline.entry import TimelineEntry
+from splitbrain.harness.timeline.entry import MAX_CAUSE_LENGTH, TimelineEntry
 from splitbrain.harness.timeline.traces import read_notable_events
 
 
@@ -27,46 +28,81 @@ def build_node_entries(run: Path, origin: Origin | None) -> Iterator[TimelineEnt
         for index, record in enumerate(read_notable_events(trace)):
             if not record.has_clock_of(origin):
                 break
-            if (index or record.kind != "boot") and (text := record.text()):
+            if index == 0 and record.kind == "boot":
+                continue
+            if text := record.text():
                 yield TimelineEntry(record.time_s(origin), "node", short(f"{record.node} {text}"), node=record.node)
+
+
+class _Sighting(NamedTuple):
+    """What a node reported at some time. `led_term` is None unless it led, and 0 if the system has no terms."""
+
+    time_s: float
+    node: str
+    led_term: int | None
 
 
 def build_election_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
     """Yield an entry when a node was first seen to lead: by the samples of its status, or else around the faults."""
-    claims = [(sample.time / 1e9, sample.node, sample.term if sample.leads else None) for sample in read_samples(run)]
-    nodes = {node for row in results.fault_rows for leaders in row.effect.leaders for node in leaders}
-    for row in () if claims else results.fault_rows:
+    sightings = _read_sampled_sightings(run) or _list_sightings_around_faults(results)
+    last_terms: dict[str, int] = {}
+    for time_s, node, led_term in sorted(sightings, key=lambda sighting: sighting.time_s):
+        if led_term is None:
+            # A leader that gave no answer in between has not been elected again, if its term is the same. Without
+            # terms, such a break is the only sign of a new election.
+            if last_terms.get(node) == 0:
+                del last_terms[node]
+        elif led_term != last_terms.get(node):
+            last_terms[node] = led_term
+            text = f"{node} leads term {led_term}" if led_term else f"{node} leads"
+            yield TimelineEntry(time_s, "node", short(text), node=node)
+
+
+def _read_sampled_sightings(run: Path) -> list[_Sighting]:
+    return [
+        _Sighting(sample.time / 1e9, sample.node, sample.term if sample.leads else None) for sample in read_samples(run)
+    ]
+
+
+def _list_sightings_around_faults(results: SavedResults) -> list[_Sighting]:
+    """Return a sighting at the start and at the end of each fault, for each node that ever led."""
+    rows = results.fault_rows
+    nodes = sorted({node for row in rows for leaders in row.effect.leaders for node in leaders})
+    sightings = []
+    for row in rows:
         for time_s, leaders, term in zip((row.begin, row.end), row.effect.leaders, row.effect.terms, strict=False):
-            claims += [(time_s or 0, node, term if node in leaders else None) for node in sorted(nodes)]
-    terms: dict[str, int | None] = {}
-    for time_s, node, led_term in sorted(claims, key=lambda claim: claim[0]):
-        if led_term is not None and led_term != terms.get(node):
-            yield TimelineEntry(
-                time_s, "node", short(f"{node} leads" + (f" term {led_term}" if led_term else "")), node=node
-            )
-        # A leader that gave no answer in between has not been elected again, if its term is the same.
-        terms[node] = led_term if led_term is not None else terms.get(node) or None
+            sightings += [_Sighting(time_s or 0, node, term if node in leaders else None) for node in nodes]
+    return sightings
 
 
 def build_exit_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
-    """Yield the exits that no fault explains. The results have the time at which each was noticed."""
-    rows = convert_or_none(results.exits, list[ExitRow]) or ()
-    times = read_log_times(run) if rows else {}
+    """Yield the exits that no fault explains."""
+    rows = convert_or_none(results.exits, list[ExitRow])
+    if not rows:
+        return
+    times = read_log_times(run)
     for row in rows:
-        exits = times.get(row.node, LogTimes()).exits
-        times_s = (time_ns / 1e9 for time_ns, status in exits if row.status in (status, 128 - status))
-        time_s = max((time_s for time_s in times_s if time_s <= row.time), default=row.time)
-        text = f"{row.node} exits with {row.signal or f'status {row.status}'}" + (f": {row.cause}" if row.cause else "")
-        yield TimelineEntry(time_s, "exit", short(text, 300), node=row.node)
+        how = row.signal or f"status {row.status}"
+        text = f"{row.node} exits with {how}"
+        if row.cause:
+            text += f": {row.cause}"
+        time_s = _date_exit(row, times.get(row.node, LogTimes()))
+        yield TimelineEntry(time_s, "exit", short(text, MAX_CAUSE_LENGTH), node=row.node)
+
+
+def _date_exit(row: ExitRow, times: LogTimes) -> float:
+    """Return when the process exited. The row only has the later time at which the harness noticed the exit."""
+    # For signal N, the row has the status 128 + N, whereas `times` may have -N.
+    exits_s = [time_ns / 1e9 for time_ns, status in times.exits if row.status in (status, 128 - status)]
+    return max((time_s for time_s in exits_s if time_s <= row.time), default=row.time)
 
 
 def build_process_entries(run: Path, results: SavedResults) -> Iterator[TimelineEntry]:
     """Yield the starts of the nodes' processes, and the exits that faults explain."""
-    known = {(entry.node, entry.time_s) for entry in build_exit_entries(run, results)}
+    unexplained = {(entry.node, entry.time_s) for entry in build_exit_entries(run, results)}
     for node, times in read_log_times(run).items():
-        yield from (
-            TimelineEntry(time_ns / 1e9, "node", short(f"{node} starts"), node=node) for time_ns in times.starts
-        )
+        for time_ns in times.starts:
+            yield TimelineEntry(time_ns / 1e9, "node", short(f"{node} starts"), node=node)
         for time_ns, status in times.exits:
-            if (node, time_ns / 1e9) not in known:
+            if (node, time_ns / 1e9) not in unexplained:
                 yield TimelineEntry(time_ns / 1e9, "exit", short(f"{node} {describe_status(status)}"), node=node)

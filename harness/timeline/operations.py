@@ -30,12 +30,15 @@ def build_operation_entries(
     evidence = {(op.process, op.call_time): op for op in window[-max_operations:]}
     scripted = {(op.process, op.call_time): op for op in _read_scripted_operations(run, test)}
     for op_id, op in (scripted | evidence).items():
-        if op.call_time is not None:
-            latency = (
-                "no answer" if op.return_time is None else f"{to_seconds(op.return_time - op.call_time) * 1e3:.1f} ms"
-            )
-            text = f"{short(op.text)}  ({_describe_first_node(op.process, test)}{latency})"
-            yield TimelineEntry(to_seconds(op.call_time), "operation", text, op_id in evidence)
+        if op.call_time is None:
+            continue
+        if op.return_time is None:
+            latency = "no answer"
+        else:
+            latency_ms = to_seconds(op.return_time - op.call_time) * 1e3
+            latency = f"{latency_ms:.1f} ms"
+        text = f"{short(op.text)}  ({_describe_first_node(op.process, test)}{latency})"
+        yield TimelineEntry(to_seconds(op.call_time), "operation", text, is_evidence=op_id in evidence)
 
 
 def _read_scripted_operations(run: Path, test: SavedTest) -> list[Call]:
@@ -53,5 +56,7 @@ def _read_scripted_operations(run: Path, test: SavedTest) -> list[Call]:
 def _describe_first_node(process: Process, test: SavedTest) -> str:
     """Return the text that names the node which this process contacts first, or an empty string if unknown."""
     if isinstance(process, int) and test.concurrency and isinstance(test.nodes, list) and test.nodes:
-        return f"asks {short(str(test.nodes[process % test.concurrency % len(test.nodes)]))} first, "
+        worker = process % test.concurrency
+        node = test.nodes[worker % len(test.nodes)]
+        return f"asks {short(str(node))} first, "
     return ""

@@ -33,7 +33,8 @@ class TraceEvent(msgspec.Struct, frozen=True):
 
     def time_s(self, origin: Origin | None) -> float:
         """Return the event's time in seconds since the run began."""
-        return to_seconds(self.time_ns - (origin.monotonic_ns if origin else 0))
+        began_ns = origin.monotonic_ns if origin else 0
+        return to_seconds(self.time_ns - began_ns)
 
     def has_clock_of(self, origin: Origin | None) -> bool:
         """Return False if the event names the clock of another machine, whose times say nothing about the order."""
@@ -70,15 +71,19 @@ def read_notable_events(trace: Path) -> Iterator[TraceEvent]:
 
 def read_trace_events(trace: Path, kinds: Sequence[str]) -> Iterator[TraceEvent]:
     """Yield the events of these kinds in a trace."""
-    is_wanted = re.compile(f'"kind": ?"(?:{"|".join(map(re.escape, kinds))})"'.encode()).search
+    # Only lines with a text such as `"kind": "boot"` are decoded, since most events are of other kinds.
+    alternatives = "|".join(map(re.escape, kinds))
+    wanted = re.compile(f'"kind": ?"(?:{alternatives})"'.encode())
     with suppress(OSError), trace.open("rb") as file:
-        lines = iter(lambda: file.readline(_MAX_TRACE_LINE_BYTES), b"")
-        yield from filter(None, map(parse_trace_event, filter(is_wanted, lines)))
+        while line := file.readline(_MAX_TRACE_LINE_BYTES):
+            if wanted.search(line) and (event := parse_trace_event(line)):
+                yield event
 
 
 def read_first_leader(run: Path) -> str | None:
     """Return the node that won the first election of a simulated run."""
-    records = (record for trace in node_files(run, "trace.jsonl") for record in read_notable_events(trace))
-    return min(
-        ((record.time_ns, record.node) for record in records if record.kind == "become_leader"), default=(0, None)
-    )[1]
+    events = (event for trace in node_files(run, "trace.jsonl") for event in read_notable_events(trace))
+    elections = [event for event in events if event.kind == "become_leader"]
+    if not elections:
+        return None
+    return min(elections, key=lambda event: (event.time_ns, event.node)).node

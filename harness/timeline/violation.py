@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from itertools import islice
 from pathlib import Path
 
 import msgspec
@@ -16,17 +15,17 @@ from splitbrain.harness.cluster.ledger import LOGS
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import Integer
-from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.stored_runs.logs import find_cited_line
 from splitbrain.harness.stored_runs.run import (
     SavedResults,
     convert_or_none,
 )
-from splitbrain.harness.timeline.entry import TimelineEntry, to_seconds
-from splitbrain.harness.timeline.log_lines import find_printed_s, read_logs
+from splitbrain.harness.timeline.entry import MAX_CAUSE_LENGTH, TimelineEntry, to_seconds
+from splitbrain.harness.timeline.log_lines import date_line
 from splitbrain.harness.timeline.traces import parse_trace_event
 
 MAX_OPERATIONS = 24
+"""How many of the last operations of a counterexample are shown."""
 
 
 class Call(msgspec.Struct, frozen=True):
@@ -39,6 +38,8 @@ class Call(msgspec.Struct, frozen=True):
 
 
 class _Invariant(msgspec.Struct, frozen=True):
+    """A broken invariant. Each of the `records` has its place in `NODE/trace.jsonl`, a space, and the trace event."""
+
     sentence: str
     records: Sequence[str]
 
@@ -51,6 +52,10 @@ class Violation(msgspec.Struct, frozen=True):
     time_ns: Integer | None = None
     window: Sequence[Call] = ()
     invariants: Sequence[_Invariant] = ()
+
+    @property
+    def text(self) -> str:
+        return short(self.invariants[0].sentence if self.invariants else self.rule, MAX_CAUSE_LENGTH)
 
 
 def find_violation(results: SavedResults, check: str | None) -> Violation | None:
@@ -70,47 +75,54 @@ def first_failed_check(results: SavedResults) -> str:
 
 def list_counterexample_calls(results: SavedResults, check: str | None) -> Sequence[Call]:
     """Return the last operations of that check's counterexample, if it has one."""
-    return (find_violation(results, check) or Violation()).window[-MAX_OPERATIONS:]
+    violation = find_violation(results, check)
+    return violation.window[-MAX_OPERATIONS:] if violation else ()
 
 
 def list_cited_nodes(results: SavedResults, check: str) -> set[str]:
     """Return the nodes whose trace records contradict that check's first invariant, if it has invariants."""
-    invariants = (find_violation(results, check) or Violation()).invariants[:1]
-    return {cited.partition("/")[0] for invariant in invariants for cited in invariant.records}
+    violation = find_violation(results, check)
+    if violation is None or not violation.invariants:
+        return set()
+    return {record.partition("/")[0] for record in violation.invariants[0].records}
 
 
 def violation_s(results: SavedResults, check: str) -> float | None:
     """Return the time of that check's violation, or None if it has no time, as with a failure to recover."""
     violation = find_violation(results, check)
-    entry = violation and _build_violation_entry(violation, results.origin)
-    return entry.time_s if entry else None
+    return _date_violation(violation, results.origin) if violation else None
 
 
 def find_violation_period(results: SavedResults, check: str) -> tuple[float, float]:
     """Return the times of the first call of that check's counterexample, and of its violation; infinite if unknown."""
-    calls = (op.call_time for op in (find_violation(results, check) or Violation()).window)
-    begin_s = min((to_seconds(time_ns) for time_ns in calls if time_ns is not None), default=math.inf)
-    return begin_s, math.inf if (end_s := violation_s(results, check)) is None else end_s
+    violation = find_violation(results, check) or Violation()
+    calls_s = [to_seconds(op.call_time) for op in violation.window if op.call_time is not None]
+    begin_s = min(calls_s, default=math.inf)
+    end_s = _date_violation(violation, results.origin)
+    return begin_s, math.inf if end_s is None else end_s
 
 
 def find_fatal_line_s(run: Path, results: SavedResults, check: str) -> float | None:
-    """Return when a node printed the line that made this check fail, if that is how it failed, and that is known."""
-    if check != LOGS or (cited := find_cited_line(run, results)) is None:
+    """Return when a node printed the line that made the check fail. None for other failures, or an unknown time."""
+    if check != LOGS:
         return None
-    if cited.path.with_name(PRINTED_LINES).exists():
-        return find_printed_s(cited)
-    line = next(islice(read_logs(run, results.origin).get(cited.path, ()), cited.number - 1, None), None)
-    return line.time_s if line and math.isfinite(line.time_s) else None
+    cited = find_cited_line(run, results)
+    return date_line(run, cited, results.origin) if cited else None
 
 
 def build_check_entry(run: Path, results: SavedResults, check: str, violation: Violation) -> TimelineEntry | None:
-    if (printed_s := find_fatal_line_s(run, results, check)) is not None:
-        return TimelineEntry(printed_s, "violation", short(violation.rule, 300), True)
-    return _build_violation_entry(violation, results.origin)
+    """Return the entry for the check's violation, or None if the violation has no time."""
+    time_s = find_fatal_line_s(run, results, check)
+    if time_s is None:
+        time_s = _date_violation(violation, results.origin)
+    if time_s is None:
+        return None
+    return TimelineEntry(time_s, "violation", violation.text, is_evidence=True)
 
 
 def build_undated_entry(results: SavedResults, check: str) -> TimelineEntry:
-    return TimelineEntry(math.inf, "violation", short(results.checks[check].reason, 300), True)
+    """Return the entry for a violation that has no time. It sorts after all dated entries."""
+    return TimelineEntry(math.inf, "violation", short(results.checks[check].reason, MAX_CAUSE_LENGTH), is_evidence=True)
 
 
 def find_earlier_violations(results: SavedResults, check: str) -> dict[str, TimelineEntry]:
@@ -119,31 +131,33 @@ def find_earlier_violations(results: SavedResults, check: str) -> dict[str, Time
     end_s = violation_s(results, check)
     for name in results.checks:
         violation = find_violation(results, name)
-        entry = violation and _build_violation_entry(violation, results.origin)
-        if entry and (end_s is None or entry.time_s < end_s):
-            entries[name] = TimelineEntry(entry.time_s, "violation", f"check {_label(results, name)}: {entry.text}")
+        if violation is None:
+            continue
+        time_s = _date_violation(violation, results.origin)
+        if time_s is not None and (end_s is None or time_s < end_s):
+            label = short(_label_check(results, name, violation))
+            entries[name] = TimelineEntry(time_s, "violation", f"check {label}: {violation.text}")
     return entries
 
 
-def _label(results: SavedResults, check: str) -> str:
-    """Return the name of a failed check for people. That of the history is named after its promise."""
+def _label_check(results: SavedResults, check: str, violation: Violation) -> str:
+    """Return the name of a failed check for people. The check of the history is named after its promise."""
+    if check != "linearizable":
+        return check
     isolation = results.checks[check].isolation
-    violation = find_violation(results, check) or Violation()
-    level = isolation.level if isolation else None
-    return short(name_promise(violation.model, isolation=level) if check == "linearizable" else check)
+    return name_promise(violation.model, isolation=isolation.level if isolation else None)
 
 
-def _build_violation_entry(violation: Violation, origin: Origin | None) -> TimelineEntry | None:
-    """Return the entry for the violation itself, at the time of its latest evidence. None if it has no time."""
+def _date_violation(violation: Violation, origin: Origin | None) -> float | None:
+    """Return the time of the violation's latest evidence, in seconds. None if the evidence has no time."""
     if violation.invariants:
-        if origin is not None and not origin.clock:
-            return None
-        first = violation.invariants[0]
-        records = (parse_trace_event(cited.partition(" ")[2]) for cited in first.records)
-        text = first.sentence
-        times_s = [record.time_s(origin) for record in records if record]
-    else:
-        times_ns = [violation.time_ns, *(op.return_time or op.call_time for op in violation.window)]
-        text = violation.rule
-        times_s = [time_ns / 1e9 for time_ns in times_ns if time_ns is not None]
-    return TimelineEntry(max(times_s), "violation", short(text, 300), True) if times_s else None
+        return _date_invariant(violation.invariants[0], origin)
+    times_ns = [violation.time_ns, *(op.return_time or op.call_time for op in violation.window)]
+    return max((time_ns / 1e9 for time_ns in times_ns if time_ns is not None), default=None)
+
+
+def _date_invariant(invariant: _Invariant, origin: Origin | None) -> float | None:
+    if origin is not None and not origin.clock:  # the traces do not share the history's clock
+        return None
+    events = (parse_trace_event(record.partition(" ")[2]) for record in invariant.records)
+    return max((event.time_s(origin) for event in events if event), default=None)

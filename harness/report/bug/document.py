@@ -24,18 +24,17 @@ from splitbrain.harness.report.crash_text import (
     describe_limits,
     format_operation,
     format_operations,
-    list_causes,
 )
 from splitbrain.harness.report.text import meaning, omit_middle
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.variables import Variables, read_occurrences
 from splitbrain.harness.stored_runs.crash_files import locate_archive, read_crashes
 from splitbrain.harness.stored_runs.logs import list_logs
-from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, load_results, read_isolation_level
+from splitbrain.harness.stored_runs.run import convert_or_none, load_results, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.program import describe_programs
+from splitbrain.harness.timeline.crash_choice import choose_last_crashes, choose_reported_crashes
 from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
-from splitbrain.harness.timeline.violation import find_violation_period
 from splitbrain.harness.workloads import WORKLOADS
 
 README = "README.md"
@@ -97,7 +96,7 @@ class BugReport:
         for crash in crashes:
             self._copy_crash(crash)
         self._write_lines(_TIMELINE, (self._hide(str(entry)) for entry in merge_timeline(self._run)))
-        relevant = self._select_crashes(crashes)
+        relevant = choose_reported_crashes(crashes, self._results, self._check)
         parts = [*self._summarize(), *self._describe_steps(), *self._describe_crashes(relevant)]
         self._write_lines(README, ["\n\n".join([*parts, *self._describe_reproduction(relevant)])])
 
@@ -111,12 +110,6 @@ class BugReport:
             shutil.copyfile(locate_archive(self._run, crash), locate_archive(self._directory, crash))
         if crash.operations:
             self._write_lines(_name_operations(crash), (self._hide(line) for line, _ in format_operations(crash)))
-
-    def _select_crashes(self, crashes: Sequence[Crash]) -> list[Crash]:
-        """Return the crashes during the counterexample, or else those of the last fault that restarted a node."""
-        begin_s, end_s = find_violation_period(self._results, self._check)
-        before = [crash for crash in crashes if (crash.began if crash.has_exited else crash.time) <= end_s]
-        return [crash for crash in before if crash.time >= begin_s] or _select_last(before, self._results)
 
     def _hide(self, text: str) -> str:
         """Return the line without the values of variables, and without paths that only the run's directory has."""
@@ -201,7 +194,7 @@ class BugReport:
                 yield self._block(_abridge_operations(crash, [line for line, _ in lines]))
 
     def _describe_reproduction(self, crashes: Sequence[Crash]) -> Iterator[str]:
-        if not (last := [crash for crash in _select_last(crashes, self._results) if crash.no_data is None]):
+        if not (last := [crash for crash in choose_last_crashes(crashes, self._results) if crash.no_data is None]):
             return
         is_whole = len(last) == len(self._test.nodes)
         read = self._choose_read() if is_whole and not self._test.client_command else None
@@ -237,15 +230,6 @@ class BugReport:
         if name not in workload.operation_names() or (name not in workload.reads and op.value is not None):
             return None
         return Read(workload.methods.get(name, name.replace("-", "_")), op.key, drains=name not in workload.reads)
-
-
-def _select_last(crashes: Sequence[Crash], results: SavedResults) -> list[Crash]:
-    """Return the last crash, and those of other nodes that the same fault has caused."""
-    if not crashes:
-        return []
-    causes = list_causes(last := crashes[-1], results)
-    same = {crash.node: crash for crash in crashes if any(row in causes for row in list_causes(crash, results))}
-    return sorted((same | {last.node: last}).values(), key=lambda crash: crash.time)
 
 
 def _abridge_operations(crash: Crash, lines: Sequence[str]) -> list[str]:
