@@ -14,6 +14,9 @@ PROFILE = "profile"
 LAYER = "layer"
 POINT = "point"
 
+DAMAGE_WARNING = "damage"
+"""The topic of the only warning that sends the reader to a node's log, so that a campaign must keep the log."""
+
 
 class Request(msgspec.Struct, frozen=True):
     """Something that was asked of a run: a fault, a profile, a layer, or the retry of a crash point that has failed.

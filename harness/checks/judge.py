@@ -25,8 +25,8 @@ from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.node_exits import ExitRow, check_exits, exit_rows
 from splitbrain.harness.checks.observations import Round, RunObservations
-from splitbrain.harness.checks.outcome import Check
-from splitbrain.harness.checks.points import list_point_rows, name_point, name_unsynced_files
+from splitbrain.harness.checks.outcome import Check, explain_failure
+from splitbrain.harness.checks.points import find_last_hit, list_point_rows, name_point, name_unsynced_files
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests, list_layers
 from splitbrain.harness.cluster.exits import Exit
@@ -47,18 +47,23 @@ _SAFETY_CHECKS = ("linearizable", "invariants")
 class Results(msgspec.Struct, frozen=True):
     """The content of `results.json`.
 
-    `digest` is equal for two simulated runs that behaved identically, and None on real nodes. `lines` has the line
-    count of each checked file, so that a truncated copy is detected. `began_ns` is the time in the history to which
-    scheduled faults and operations are relative. `is_out_of_memory` is that of the check that gave the `reason`.
-    `exits` lists the exits of nodes that no fault explains. `rounds` are those of a scenario. `ended_early` is the time
-    in the history, in seconds, at which `--fail-fast` saw a violation. For simulated programs, `versions` are those of
-    Python and the libraries, and a failure `is_repeatable` if a second run had the same digest. `layers` are those
-    that the faults need and the environment has, even if this machine lacks them.
-    `points` are the crash points of a run with the disk layer. `profile` is the one of `explore` that it ran.
-    `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
-    `images` has the id of the image of each Compose service, or of each image that the adapter names.
-    `requests` says what was asked and what happened. `downtime` and `excuses` are those of `cluster.ledger`.
-    `settings` are those of the system that were given or drawn. For `variables`, see `harness.safety.variables`.
+    - `deciding_check` names the check that gave the `reason` and `is_out_of_memory`.
+    - `digest` is equal for two simulated runs that behaved identically, and None on real nodes.
+    - `lines` has the line count of each checked file, so that a truncated copy is detected.
+    - `began_ns` is the time in the history to which scheduled faults and operations are relative.
+    - `exits` lists the exits of nodes that no fault explains.
+    - `rounds` are the rounds of a scenario.
+    - `ended_early` is the time in the history, in seconds, at which `--fail-fast` saw a violation.
+    - `versions` has the versions of Python and of the libraries of a simulated program.
+    - `is_repeatable` says whether a second run of a failed simulated program had the same digest.
+    - `layers` lists the layers that the faults need and the environment has, even if this machine lacks them.
+    - `points` are the crash points of a run with the disk layer, and `last_point` is the last hit before a failure.
+    - `profile` is the profile of `explore` that the run really had.
+    - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
+    - `images` has the id of the image of each Compose service, or of each image that the adapter names.
+    - `requests` says what was asked and what happened.
+    - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `safety.variables`.
+    - `settings` are the settings of the system that were given or drawn.
     """
 
     verdict: Verdict
@@ -98,10 +103,16 @@ class Results(msgspec.Struct, frozen=True):
     excuses: Sequence[Excuse] = ()
     settings: Mapping[str, str] | UnsetType = UNSET
     variables: Sequence[Occurrence] | UnsetType = UNSET
+    deciding_check: str | UnsetType = UNSET
+    last_point: str | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
         return {name: check for name, check in self.checks.items() if check.verdict == Verdict.INVALID}
+
+
+def _do_nothing() -> None:
+    pass
 
 
 def judge(
@@ -110,43 +121,62 @@ def judge(
     events: Sequence[Event],
     leader_changes: int | None,
     run: str = "RUN",
-    on_violation: Callable[[], None] = lambda: None,
+    on_violation: Callable[[], None] = _do_nothing,
 ) -> Results:
     """Run all checks and return the results. `run` is the run's directory, for the command that repeats it.
 
     Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
     take long.
     """
+    if observations.layer_failure is not None:  # any violation will be withdrawn
+        on_violation = _do_nothing
     faults = _list_faults(events, observations)
     requests = Requests(test, observations, faults, events)
-    on_violation = on_violation if observations.layer_failure is None else lambda: None
     exits = find_unexplained_exits(observations.exits or (), observations.excuses)
+
     checks = _run_checks(test, observations, events, exits, requests, on_violation)
-    checks = name_point(_amend_checks(checks, test, observations, events, exits), faults, observations.rounds)
-    checks = name_unsynced_files(checks, faults) if test.tests_first_start else checks
+    checks = _amend_checks(checks, test, observations, events, exits)
+    last_hit = find_last_hit(faults, observations.rounds)
+    if last_hit is not None:
+        checks = name_point(checks, last_hit)
+    if test.tests_first_start:
+        checks = name_unsynced_files(checks, faults)
+
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
     deciding = _find_deciding_check(checks, verdict, observations, events)
-    return Results(
+    operations = count_operations(events)
+    results = Results(
         verdict=verdict,
-        reason=deciding.reason,
-        is_out_of_memory=deciding.is_out_of_memory,
+        deciding_check=deciding,
+        reason=checks[deciding].reason,
+        is_out_of_memory=checks[deciding].is_out_of_memory,
+        last_point=last_hit.point.name if last_hit and verdict is Verdict.INVALID else UNSET,
         checks=checks,
-        operations=(operations := count_operations(events)),
+        operations=operations,
         errors=error_shares(events, operations["total"]),
         tested=test.tested,
         faults=faults,
         exits=exit_rows(exits, observations.exit_policy),
-        downtime=observations.downtime,
-        excuses=observations.excuses,
         requests=requests.rows,
         skipped=requests.skipped,
+        profile=requests.profile or UNSET,
         layers=list_layers(test),
         leader_changes=leader_changes,
         seed=test.seed,
         version=test.version,
         command=format_command(test, run),
+    )
+    return _add_observations(results, observations)
+
+
+def _add_observations(results: Results, observations: RunObservations) -> Results:
+    """Return the results with the observations that are stored whatever the checks have found."""
+    return msgspec.structs.replace(
+        results,
+        downtime=observations.downtime,
+        excuses=observations.excuses,
         digest=observations.digest,
         origin=observations.origin,
         began_ns=observations.began_ns,
@@ -154,8 +184,7 @@ def judge(
         programs=observations.programs,
         images=observations.images or UNSET,
         rounds=observations.rounds or UNSET,
-        points=UNSET if observations.points is None else list_point_rows(observations.points, faults),
-        profile=requests.profile or UNSET,
+        points=UNSET if observations.points is None else list_point_rows(observations.points, results.faults),
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
     )
 
@@ -195,7 +224,7 @@ def _amend_checks(
     if any(map(observations.exit_policy.is_fatal, exits)):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if caveat := _find_caveat(test, events):
-        checks |= {name: _add_caveat(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
+        checks |= {name: explain_failure(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
     if observations.stray_data is not None:
         checks["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.stray_data}")
     if observations.layer_failure is not None:
@@ -217,11 +246,6 @@ def _find_caveat(test: Test, events: Sequence[Event]) -> str | None:
     tuning = test.settings()
     caveats = (system.find_caveat(tuning, fault.name, fault.asked) for fault in recorded_faults(events))
     return next(filter(None, caveats), None)
-
-
-def _add_caveat(check: Check, caveat: str) -> Check:
-    is_invalid = check.verdict is Verdict.INVALID
-    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {caveat}") if is_invalid else check
 
 
 def _is_cut_short(observations: RunObservations, recovery: Check) -> bool:
@@ -254,17 +278,18 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
 
 def _find_deciding_check(
     checks: Mapping[str, Check], verdict: Verdict, observations: RunObservations, events: Sequence[Event]
-) -> Check:
-    """Return the first check that has the merged verdict, unless another says why the run tested nothing."""
-    first = [checks["nemesis"]] if observations.layer_failure or observations.stray_data else []
+) -> str:
+    """Return the name of the first check with the merged verdict, unless another says why the run tested nothing."""
+    preferred = []
+    if observations.layer_failure or observations.stray_data:
+        preferred.append("nemesis")
     if observations.failure is not None:
-        first.append(checks["recovery"])
-    if observations.ended_early_ns is not None:
-        first.append(checks["stats"])
+        preferred.append("recovery")
     has_success = any(event.type == "ok" and event.process != NEMESIS for event in events)
-    if not has_success and is_timeout_error(find_last_error(events)):
-        first.append(checks["stats"])
-    return next(check for check in (*first, *checks.values()) if check.verdict == verdict)
+    has_timed_out = not has_success and is_timeout_error(find_last_error(events))
+    if observations.ended_early_ns is not None or has_timed_out:
+        preferred.append("stats")
+    return next(name for name in (*preferred, *checks) if checks[name].verdict == verdict)
 
 
 def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dict[str, Check]:

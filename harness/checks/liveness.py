@@ -38,7 +38,7 @@ _NON_STALL_ERRORS = (CONTENDED, "session_expired", "unreachable")
 nodes that are starting.
 """
 
-RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
+_RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
 _MAX_PRINTED_KEYS = 5
 _UNCAUGHT_EXCEPTION = 1
 """The exit code of Python after an exception that nothing caught."""
@@ -105,14 +105,16 @@ def unhealthy_violation(problem: str, keys: Sequence[Key], limit_s: float, last_
     rule = f"liveness the cluster was not healthy s after the last {last_event}"
     joined = Problem.combine([problem])
     # Waiting longer does not help a node that has exited, and the runner may not have waited for the whole limit.
-    when, hint = ("After", "") if joined.endings else (f"{limit_s:g} s after", f" {RECOVERY_HINT}")
+    has_exits = bool(joined.endings)
+    when = "After" if has_exits else f"{limit_s:g} s after"
     return _build_liveness_violation(
         f"{rule} {joined.rule}",
-        f"the cluster did not recover. {when} the last {last_event} it was not healthy: {problem}.{hint}",
+        f"the cluster did not recover. {when} the last {last_event} it was not healthy: {problem}.",
         keys,
         limit_s,
         problem=str(problem),  # a `Problem` cannot be encoded
         legacy_rule=f"{rule} {joined.legacy_rule}".strip(),
+        hint=None if has_exits else _RECOVERY_HINT,
     )
 
 
@@ -146,10 +148,11 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
     return _build_liveness_violation(
         rule,
         f"the cluster did not recover. {limit_s:g} s after the last {last_event} "
-        f"{_format_key_count(keys)} not served: {names}{more}. {RECOVERY_HINT}",
+        f"{_format_key_count(keys)} not served: {names}{more}.",
         keys,
         limit_s,
         legacy_rule=f"{rule} {without_details(names)}".strip(),
+        hint=_RECOVERY_HINT,
     )
 
 
@@ -159,10 +162,11 @@ def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequen
     return _build_liveness_violation(
         f"liveness keys were not served within s while only {names} was in force",
         f"the cluster did not serve every key. While only {names} was active, {_format_key_count(keys)} not served for "
-        f"{limit_s:g} s. {RECOVERY_HINT}",
+        f"{limit_s:g} s.",
         keys,
         limit_s,
         lasting=lasting,
+        hint=_RECOVERY_HINT,
     )
 
 
@@ -206,16 +210,18 @@ def _build_liveness_violation(
     problem: str | None = None,
     lasting: Sequence[str] = (),
     legacy_rule: str | None = None,
+    hint: str | None = None,
 ) -> LivenessViolation:
     return LivenessViolation(
         rule=rule.strip(),
-        sentence=sentence,
+        sentence=f"{sentence} {hint}" if hint else sentence,
         limit_s=limit_s,
         problem=problem,
         unserved=keys[:MAX_STORED_KEYS],
         unserved_count=len(keys),
         lasting=lasting,
         legacy_rule=legacy_rule,
+        hint=hint or msgspec.UNSET,
     )
 
 

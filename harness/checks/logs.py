@@ -10,7 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, failed_check
+from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, LogPosition, failed_check
 from splitbrain.harness.cluster.ledger import LOGS, Excuse, use_excuse
 from splitbrain.harness.safety.escape import short
 
@@ -40,8 +40,13 @@ class _Match(NamedTuple):
     """A line that matches a pattern. `offset` counts the bytes that the node had printed before, if that is known."""
 
     pattern: str
-    quote: str
+    position: LogPosition
+    text: str
     offset: int | None
+
+    @property
+    def quote(self) -> str:
+        return f"{self.position}: {self.text}"
 
 
 def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None, excuses: Sequence[Excuse] = ()) -> Check:
@@ -51,24 +56,24 @@ def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None, excuse
     """
     if logs is None or not logs.sizes:
         return Check(Verdict.UNKNOWN, "the logs were not searched for `fatal_log_patterns`: none was fetched")
-    quotes: dict[str, list[str]] = {}
+
+    fatal: dict[str, list[_Match]] = {pattern: [] for pattern in patterns}
     doubtful: str | None = None
     missing = [name for name, size in logs.sizes.items() if size is None]
     for name, size in logs.sizes.items():
-        own = [excuse for excuse in excuses if excuse.node == name.partition("/")[0]]
+        if not size:
+            continue
         try:
-            for pattern, quote, offset in _find_matches(logs.run, name, size, patterns) if size else ():
-                covering = [excuse for excuse in own if offset is None or _was_printed_during(excuse, offset)]
-                excuse = use_excuse(sorted(covering, key=lambda excuse: not excuse.is_certain), LOGS)
-                if excuse is not None and (offset is None or not excuse.is_certain):
-                    doubtful = doubtful or quote
-                elif excuse is None:
-                    quoted = quotes.setdefault(pattern, [])
-                    quoted += [quote][: _MAX_QUOTED_LINES - len(quoted)]
+            for match in _find_matches(logs.run, name, size, patterns):
+                verdict = _judge_match(match, excuses)
+                if verdict is Verdict.INVALID and len(fatal[match.pattern]) < _MAX_QUOTED_LINES:
+                    fatal[match.pattern].append(match)
+                elif verdict is Verdict.UNKNOWN and doubtful is None:
+                    doubtful = match.quote
         except OSError:
             missing.append(name)
-    if quotes:
-        failures = [_build_failure(pattern, quotes[pattern]) for pattern in patterns if pattern in quotes]
+
+    if failures := [_build_failure(pattern, matches) for pattern, matches in fatal.items() if matches]:
         return failed_check(failures, is_complete=not missing)
     if missing:
         return Check(Verdict.UNKNOWN, f"not every log was searched: {', '.join(missing)} could not be fetched")
@@ -76,6 +81,20 @@ def check_log_patterns(patterns: Sequence[str], logs: FetchedLogs | None, excuse
         return Check(Verdict.UNKNOWN, f"a log line matches a fatal pattern, but a fault may explain it: {doubtful}")
     exception = ", except where a fault explains it" if any(LOGS in excuse.used_by for excuse in excuses) else ""
     return Check(Verdict.VALID, f"no line of {len(logs.sizes)} logs matches a fatal pattern{exception}")
+
+
+def _judge_match(match: _Match, excuses: Sequence[Excuse]) -> Verdict:
+    """Return valid if a fault certainly explains the line, unknown if a fault may explain it, and otherwise invalid."""
+    candidates = [excuse for excuse in excuses if excuse.node == match.position.node]
+    if match.offset is not None:
+        candidates = [excuse for excuse in candidates if _was_printed_during(excuse, match.offset)]
+    certain_first = sorted(candidates, key=lambda excuse: not excuse.is_certain)
+    excuse = use_excuse(certain_first, LOGS)
+    if excuse is None:
+        return Verdict.INVALID
+    if excuse.is_certain and match.offset is not None:
+        return Verdict.VALID
+    return Verdict.UNKNOWN
 
 
 def _was_printed_during(excuse: Excuse, offset: int) -> bool:
@@ -91,31 +110,44 @@ def _find_matches(run: Path, name: str, size: int, patterns: Sequence[str]) -> I
     expressions = [re.compile(pattern) for pattern in dict.fromkeys(patterns)]
     number = 1
     position = 0
-    is_output = name.endswith("/node.log")
+    node, _, log = name.partition("/")
     with (run / name).open("rb") as file:
         file.seek(HEAD_BYTES)
         gap_end, removed = find_gap(file.read(MAX_GAP_BYTES))
         file.seek(0)
         while data := file.readline(min(size - position, _MAX_LINE_BYTES)):
             line = data.decode(errors="replace").rstrip("\r\n")
-            is_placed = is_output and not HEAD_BYTES <= position < gap_end
-            offset = position + (removed if position >= gap_end else 0) if is_placed else None
+            # Excuses count only the bytes of `node.log`. The middle of a long log is replaced by a gap, which keeps
+            # some matching lines but not their offsets.
+            if log != "node.log" or HEAD_BYTES <= position < gap_end:
+                offset = None
+            elif position >= gap_end:
+                offset = position + removed
+            else:
+                offset = position
             for expression in expressions:
                 if (match := expression.search(line)) is not None and not is_gap_marker(line):
-                    yield _Match(expression.pattern, f"{name}:{number}: {_quote(line, match.start())}", offset)
+                    yield _Match(
+                        expression.pattern, LogPosition(node, log, number), _quote(line, match.start()), offset
+                    )
             position += len(data)
-            number += data.endswith(b"\n")
+            if data.endswith(b"\n"):
+                number += 1
 
 
 def _quote(line: str, position: int) -> str:
     """Return the line for a message, shortened so that the match at `position` stays visible."""
-    start = max(position - _MAX_QUOTED_LENGTH // 3, 0) if len(line) > _MAX_QUOTED_LENGTH else 0
-    return short(f"{'...' if start else ''}{line[start:]}", _MAX_QUOTED_LENGTH)
+    start = position - _MAX_QUOTED_LENGTH // 3
+    if len(line) > _MAX_QUOTED_LENGTH and start > 0:
+        line = f"...{line[start:]}"
+    return short(line, _MAX_QUOTED_LENGTH)
 
 
-def _build_failure(pattern: str, quotes: Sequence[str]) -> CheckFailure:
+def _build_failure(pattern: str, matches: Sequence[_Match]) -> CheckFailure:
     """Return the failure of a pattern, with its first matching line in the reason and the next ones in the detail."""
-    first, *others = quotes
-    detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {quote}" for quote in others)])
-    reason = f"a log line matches the fatal pattern `{short(pattern)}`: {first}"
-    return CheckFailure(reason, detail if others else "", DescribedViolation(f"a line matches {pattern}"))
+    first, *others = matches
+    reason = f"a log line matches the fatal pattern `{short(pattern)}`: {first.quote}"
+    detail = ""
+    if others:
+        detail = "\n".join([f"more lines that match `{short(pattern)}`:", *(f"    {match.quote}" for match in others)])
+    return CheckFailure(reason, detail, DescribedViolation(f"a line matches {pattern}", line=first.position))

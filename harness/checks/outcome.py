@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Sequence
+from typing import Annotated
 
 import msgspec
 
@@ -52,7 +53,7 @@ class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", t
     """The cluster did not serve all keys within `limit_s`. At most `MAX_STORED_KEYS` of the unserved keys are stored.
 
     `problem` says why the cluster was not healthy. `lasting` names the faults that were still active. Only a stall has
-    a `time_ns`.
+    a `time_ns`. `hint` is the part of the sentence that advises the tester, which a bug report leaves out.
     """
 
     sentence: str
@@ -63,13 +64,26 @@ class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", t
     lasting: Sequence[str] = ()
     time_ns: int | None = None
     legacy_rule: str | None = None
+    hint: str | msgspec.UnsetType = msgspec.UNSET
+
+
+class LogPosition(msgspec.Struct, frozen=True):
+    """A line of the file `log` in a node's directory. The first line has the number 1."""
+
+    node: str
+    log: str
+    number: Annotated[int, msgspec.Meta(ge=1, lt=10**10)]
+
+    def __str__(self) -> str:
+        return f"{self.node}/{self.log}:{self.number}"
 
 
 class DescribedViolation(Identity, frozen=True, kw_only=True, tag="told", tag_field="kind"):
-    """A violation that is described only by its reason: a node crash, or the failure of a custom check."""
+    """A violation that is described by its reason: a node crash, a failed custom check, or a fatal `line` in a log."""
 
     time_ns: int | None = None
     legacy_rule: str | None = None
+    line: LogPosition | msgspec.UnsetType = msgspec.UNSET
 
 
 AnyViolation = Counterexample | IsolationAnomaly | BrokenInvariants | LivenessViolation | DescribedViolation
@@ -142,6 +156,13 @@ def failed_check(failures: Sequence[CheckFailure], legacy: Identity | None = Non
         is_complete=is_complete,
         legacy=legacy or first.identity,
     )
+
+
+def explain_failure(check: Check, sentence: str) -> Check:
+    """Return a failed check with the sentence after its reason, and any other check unchanged."""
+    if check.verdict is not Verdict.INVALID:
+        return check
+    return msgspec.structs.replace(check, reason=f"{check.reason.rstrip('.')}. {sentence}")
 
 
 def convert_failures(failures: Sequence[Failure], prefix: str = "") -> tuple[list[CheckFailure], bool]:

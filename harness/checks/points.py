@@ -4,15 +4,22 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec import Struct, convert
 from msgspec.structs import replace
 
-from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exercised import PointRow
 from splitbrain.harness.checks.observations import Round
-from splitbrain.harness.checks.outcome import AnyViolation, Check, DescribedViolation, LivenessViolation
+from splitbrain.harness.checks.outcome import (
+    AnyViolation,
+    Check,
+    DescribedViolation,
+    LivenessViolation,
+    explain_failure,
+)
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.fault import AT
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.safety.escape import short
@@ -33,31 +40,50 @@ def describe_missed_point(test: Test, faults: Sequence[FaultRow]) -> str | None:
     return None
 
 
-def name_point(checks: Mapping[str, Check], faults: Sequence[FaultRow], rounds: Sequence[Round]) -> dict[str, Check]:
-    """Return the checks, of which those that failed name the last point of the last round.
+class PointHit(NamedTuple):
+    """A crash point, and the fault that was injected there, as `--nemesis` names it but without the option `at=`."""
+
+    point: Point
+    fault: str
+
+
+def find_last_hit(faults: Sequence[FaultRow], rounds: Sequence[Round]) -> PointHit | None:
+    """Return the last crash point that a fault hit in the last round, if any."""
+    begin_s = rounds[-2].end if len(rounds) > 1 else 0
+    for row in reversed(faults):
+        if row.point and row.begin >= begin_s:
+            return PointHit(row.point, row.asked.partition(f":{AT}=")[0])
+    return None
+
+
+def name_point(checks: Mapping[str, Check], hit: PointHit) -> dict[str, Check]:
+    """Return the checks, with the crash point in the reason of each failed check.
 
     A node that cannot restart has little else to tell its bug from others, so there the point is also in the signature.
     """
-    begin_s = rounds[-2].end if len(rounds) > 1 else 0
-    if (row := next((row for row in reversed(faults) if row.point and row.begin >= begin_s), None)) is None:
-        return dict(checks)
-    point = row.point
-    fault = row.asked.partition(f":{AT}=")[0]
-    assert point
+    sentence = _describe_hit(hit)
+    amended = {name: explain_failure(check, sentence) for name, check in checks.items()}
+    for name in ("recovery", "exits"):
+        if name in amended:
+            amended[name] = _fill_in_shapes(amended[name], hit.point.name)
+    return amended
 
-    def locate(violation: AnyViolation) -> AnyViolation:
+
+def _describe_hit(hit: PointHit) -> str:
+    return f"The last crash point was {hit.point} (file {short(hit.point.path)}), with {hit.fault}."
+
+
+def _fill_in_shapes(check: Check, shape: str) -> Check:
+    """Return the check with this shape for each of its violations that has none."""
+
+    def fill_in(violation: AnyViolation) -> AnyViolation:
         is_vague = isinstance(violation, LivenessViolation | DescribedViolation) and not violation.shape
-        return replace(violation, shape=point.name) if is_vague else violation
+        return replace(violation, shape=shape) if is_vague else violation
 
-    def amend(name: str, check: Check) -> Check:
-        where = f"{point} (file {short(point.path)})"
-        check = replace(check, reason=f"{check.reason.rstrip('.')}. The last crash point was {where}, with {fault}.")
-        if name not in ("recovery", "exits") or check.violation is None:
-            return check
-        others = [replace(other, violation=locate(other.violation)) for other in check.others]
-        return replace(check, violation=locate(check.violation), others=others)
-
-    return {name: amend(name, check) if check.verdict is Verdict.INVALID else check for name, check in checks.items()}
+    if check.violation is None:
+        return check
+    others = [replace(other, violation=fill_in(other.violation)) for other in check.others]
+    return replace(check, violation=fill_in(check.violation), others=others)
 
 
 class _Loss(Struct, frozen=True):
@@ -69,9 +95,11 @@ class _Loss(Struct, frozen=True):
 
 
 def name_unsynced_files(checks: Mapping[str, Check], faults: Sequence[FaultRow]) -> dict[str, Check]:
-    """Return the checks, of which those that failed name what the first power failure has lost."""
-    records = next((lost for row in faults if (lost := (row.evidence or {}).get("lost"))), {})
-    losses = convert(records, dict[str, _Loss]).values()
+    """Return the checks, with the losses of the first power failure in the reason of each failed check."""
+    reports = [row.evidence["lost"] for row in faults if row.evidence and row.evidence.get("lost")]
+    if not reports:
+        return dict(checks)
+    losses = convert(reports[0], dict[str, _Loss]).values()
     never_synced = {path for loss in losses for path in loss.never_synced}
     groups = {
         "files that were never synced": never_synced,
@@ -79,9 +107,7 @@ def name_unsynced_files(checks: Mapping[str, Check], faults: Sequence[FaultRow])
         "unsynced changes of directories": {name for loss in losses for name in loss.names},
     }
     parts = [f"{label}: {short(', '.join(sorted(names)), 300)}" for label, names in groups.items() if names]
-    return {
-        name: replace(check, reason=f"{check.reason.rstrip('.')}. The power failure lost {'; '.join(parts)}.")
-        if parts and check.verdict is Verdict.INVALID
-        else check
-        for name, check in checks.items()
-    }
+    if not parts:
+        return dict(checks)
+    sentence = f"The power failure lost {'; '.join(parts)}."
+    return {name: explain_failure(check, sentence) for name, check in checks.items()}

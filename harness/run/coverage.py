@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.exercised import PROFILE, list_warnings
+from splitbrain.harness.checks.exercised import DAMAGE_WARNING, PROFILE, list_warnings
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.definition.profiles import ELECTIONS, MIX
@@ -37,7 +37,7 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     replaced = _list_nodes(results, REPLACED)
     if refused := sorted({*observations.absent, *replaced}):
         nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
-        warnings["damage"] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
+        warnings[DAMAGE_WARNING] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
     if observations.silent and results.faults:
         nodes = ", ".join(observations.silent)
         advice = "define `status` to tell a follower from a broken node"

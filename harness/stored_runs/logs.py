@@ -9,8 +9,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.checkers.result import Verdict
-from splitbrain.harness.cluster.ledger import LOGS
 from splitbrain.harness.environments.log_times import LogTimes
 from splitbrain.harness.safety.untrusted import node_files
 from splitbrain.harness.store import LOG_TIMES
@@ -68,10 +66,9 @@ class CitedLine(NamedTuple):
 
 
 def find_cited_line(run: Path, results: SavedResults) -> CitedLine | None:
-    """Return the line that the check's failure cites as `n1/node.log:12`, if it failed and the run has that log."""
-    if (check := results.checks.get(LOGS)) is None or check.verdict is not Verdict.INVALID:
+    """Return the fatal line that the results cite, if there is one and the run has its log."""
+    position = results.find_fatal_line()
+    if position is None:
         return None
-    if (match := re.search(r"`: ([^/\s]+)/([^/:\0]{1,200}):([1-9][0-9]{0,9}): ", check.reason)) is None:
-        return None
-    paths = (path for path in node_files(run, glob.escape(match[2])) if path.parent.name == match[1])
-    return next((CitedLine(path, int(match[3])) for path in paths), None)
+    path = _find_log(run, position.node, position.log)
+    return CitedLine(path, position.number) if path else None

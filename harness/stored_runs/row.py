@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import Annotated, Literal
@@ -11,11 +10,12 @@ import msgspec
 
 from splitbrain.checkers.metrics import Statistics
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.exercised import DAMAGE_WARNING, Request
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.safety.untrusted import Command, Count, Integer, RunPath, Seconds, Timestamp, Word
+from splitbrain.harness.stored_runs import legacy_messages
 from splitbrain.harness.stored_runs.jobs import Cell
 
 
@@ -52,16 +52,6 @@ FINISHED_OUTCOMES = (Outcome.VALID, Outcome.INVALID, Outcome.UNKNOWN, Outcome.IN
 CRASH_ENDINGS = ("crash", "out of time", "out of memory", "refused")
 """The values of `Row.ended` whose outcome is a crash."""
 
-_LEGACY_LOST_VIOLATION_PHRASES = (
-    "it exited as invalid, but left no results",
-    "its results cannot be read",
-    "it is invalid, but its row was not saved",
-    "it was killed while its history was being checked",
-)
-"""Frozen: rows written before `Row.may_have_lost_violation` existed record it only as one of these phrases in `reason`.
-
-Changing a phrase would change how stored runs are judged.
-"""
 
 OUTCOMES_BY_SEVERITY = (Outcome.INVALID, Outcome.CRASH, Outcome.UNKNOWN, Outcome.INCONCLUSIVE, Outcome.VALID)
 """Worst first."""
@@ -92,6 +82,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `requests` are those that happened or are required. It is None for runs of earlier releases, or without results.
     - `keeps` says which files remain after pruning: `all`, `results` or `row`.
     - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
+    - `last_point` is unset in rows of earlier releases, so read it through `crash_point`.
     """
 
     run: RunPath
@@ -127,11 +118,12 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     points: PointCounts | None = None
     requests: Sequence[Request] | None = None
     warnings: Mapping[str, str] = {}
+    last_point: str | msgspec.UnsetType | None = msgspec.UNSET
 
     @property
     def cites_log(self) -> bool:
         """Whether a warning sends the reader to the log of a node."""
-        return any("/node.log" in text for text in self.warnings.values())
+        return DAMAGE_WARNING in self.warnings
 
     @property
     def failures(self) -> Sequence[Signature | None]:
@@ -142,10 +134,13 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def crash_point(self) -> str | None:
-        """The last crash point before a failure. Only some signatures have it, but every reason names it."""
-        shapes = (signature.shape for signature in self.failures if signature and signature != without_point(signature))
-        match = re.search(r"The last crash point was `([^`]*)`", self.reason)
-        return next(shapes, match and match[1])
+        """The last crash point before a failure, if any."""
+        for signature in self.failures:
+            if signature and signature != without_point(signature):
+                return signature.shape
+        if self.last_point is msgspec.UNSET:
+            return legacy_messages.parse_last_point(self.reason)
+        return self.last_point
 
     @property
     def tested_version(self) -> str:
@@ -158,7 +153,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         if self.verdict is not Outcome.CRASH:
             return False
         if self.may_have_lost_violation is None:
-            return any(phrase in self.reason for phrase in _LEGACY_LOST_VIOLATION_PHRASES)
+            return legacy_messages.may_have_lost_violation(self.reason)
         return self.may_have_lost_violation
 
     @property

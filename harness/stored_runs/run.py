@@ -20,7 +20,8 @@ from splitbrain.checkers.models import TRANSACTION_MODELS
 from splitbrain.checkers.models.properties import WeakConsistency
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.exercised import PointRow, Request
-from splitbrain.harness.cluster.ledger import Excuse
+from splitbrain.harness.checks.outcome import LogPosition
+from splitbrain.harness.cluster.ledger import LOGS, Excuse
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
 from splitbrain.harness.definition.options import RANDOM_TUNING, Options, declare
 from splitbrain.harness.definition.spellings import Spellings
@@ -32,6 +33,7 @@ from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord, Command, Count, Integer, Word
 from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, count_occurrences
+from splitbrain.harness.stored_runs import legacy_messages
 from splitbrain.harness.stored_runs.legacy import CURRENT_WORKLOAD, LEGACY_WORKLOAD, upgrade_text
 from splitbrain.harness.stored_runs.row import Outcome
 from splitbrain.harness.systems import SYSTEMS
@@ -63,6 +65,10 @@ class _Failure(msgspec.Struct, frozen=True):
     def identity(self) -> Identity | None:
         """The rule and shape of the violation; None in the results of old versions."""
         return None if self.violation is None else convert_or_none(self.violation, Identity)
+
+    def get_field(self, name: str) -> object:
+        """Return a field of the violation, which may have any type. None if it is absent."""
+        return self.violation.get(name) if isinstance(self.violation, dict) else None
 
 
 class _Check(_Failure, frozen=True, kw_only=True):
@@ -109,6 +115,38 @@ class SavedResults(msgspec.Struct, frozen=True):
     exits: object = None
     settings: Mapping[str, str] = {}
     variables: Sequence[Occurrence] = ()
+    deciding_check: str | None = None
+    last_point: str | None = None
+
+    @property
+    def has_legacy_messages(self) -> bool:
+        """Whether an earlier release wrote the results, and left facts such as `last_point` only in its messages."""
+        return self.deciding_check is None
+
+    def find_deciding_failure(self) -> str:
+        """Return the name of the failed check that gave the run its reason. Some check must have failed."""
+        reasons = {name: check.reason for name, check in self._failed_checks}
+        if self.deciding_check is None:
+            return legacy_messages.find_deciding_check(self.reason, reasons)
+        if self.deciding_check in reasons:
+            return self.deciding_check
+        return next(iter(reasons))  # the file contradicts itself
+
+    def find_hint(self, check: str) -> str:
+        """Return the advice to the tester that the check's reason may contain, or an empty string."""
+        if self.has_legacy_messages:
+            return legacy_messages.RECOVERY_HINT
+        return convert_or_none(self.checks[check].get_field("hint"), str) or ""
+
+    def find_fatal_line(self) -> LogPosition | None:
+        """Return the position of the log line that made the check of the fatal patterns fail, if that check failed."""
+        check = self.checks.get(LOGS)
+        if check is None or check.verdict is not Verdict.INVALID:
+            return None
+        line = check.get_field("line")
+        if line is None:
+            return legacy_messages.parse_fatal_line(check.reason)
+        return convert_or_none(line, LogPosition)
 
     @property
     def contradiction(self) -> str | None:
@@ -129,7 +167,7 @@ class SavedResults(msgspec.Struct, frozen=True):
         """The outcome, and how the run ended. A run whose checker ran out of memory counts as a crash."""
         is_out_of_memory = self.is_out_of_memory
         if is_out_of_memory is None:  # older results record this only in the reason
-            is_out_of_memory = self.reason.startswith(OUT_OF_MEMORY)
+            is_out_of_memory = legacy_messages.is_out_of_memory(self.reason)
         if is_out_of_memory and self.verdict is Verdict.UNKNOWN:
             return Outcome.CRASH, OUT_OF_MEMORY
         return self.outcome, "ended"

@@ -185,6 +185,7 @@ def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
             if request.count or request.is_required
         ],
         "warnings": results.warnings,
+        "last_point": msgspec.UNSET if results.has_legacy_messages else results.last_point,
     }
 
 
@@ -253,7 +254,9 @@ def _build_unfinished_row(store: Path, run: Path, assignment: Assignment) -> Row
 
 def _mark_unknown(row: Row, problem: str) -> Row:
     """Return the row with the verdict unknown and `problem` as its reason."""
-    return msgspec.structs.replace(row, verdict=Outcome.UNKNOWN, ended="ended", reason=problem, signature=None)
+    return msgspec.structs.replace(
+        row, verdict=Outcome.UNKNOWN, ended="ended", reason=problem, signature=None, last_point=msgspec.UNSET
+    )
 
 
 def read_mtime(path: Path) -> float:

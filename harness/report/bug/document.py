@@ -12,7 +12,6 @@ import msgspec
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.disk_layer.operations import DURABLE
-from splitbrain.harness.checks.liveness import RECOVERY_HINT
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.failures.signature import signature_of
@@ -77,7 +76,7 @@ class BugReport:
         self._directory = directory
         self._results = results = load_results(run)
         self._failed = {name: check for name, check in results.checks.items() if check.verdict is Verdict.INVALID}
-        self._check = min(self._failed, key=lambda name: not results.reason.startswith(self._failed[name].reason))
+        self._check = results.find_deciding_failure()
         self._example = convert_or_none(self._failed[self._check].violation, _Counterexample)
         self._system = test.new_system()
         self._reproducer = Reproducer(self._system, test.nodes, directory)
@@ -136,7 +135,7 @@ class BugReport:
         rule = check.identity.rule if check.identity and self._check in ("linearizable", "exits") else None
         yield f"# {self._text(self._system.name)}: {self._text(rule or meaning(Verdict.INVALID, [self._check]))}"
         yield f"**Promised:** {self._text(self._describe_promise())}"
-        yield f"**Happened:** {self._text(check.reason.replace(RECOVERY_HINT, ''))}"
+        yield f"**Happened:** {self._text(check.reason.replace(results.find_hint(self._check), ''))}"
         # Other adapters have only a checksum for a version.
         has_version = test.system in SYSTEMS or isinstance(getattr(self._system, "version", None), str)
         versions = describe_programs(results.programs) or [results.system_version] * has_version

@@ -145,9 +145,9 @@ def test_a_directory_that_cannot_be_removed_costs_no_run(run_on_worker, rows, tm
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("warning", "keeps"), [("see n1/node.log", "all"), ("no failover", "results")])
-def test_the_log_of_a_valid_run_comes_home_if_a_warning_cites_it(run_on_worker, rows, warning, keeps):
-    returned = run_on_worker(rows("valid", warnings={"topic": warning}))
+@pytest.mark.parametrize(("topic", "keeps"), [("damage", "all"), ("leader", "results")])
+def test_the_log_of_a_valid_run_comes_home_if_a_warning_cites_it(run_on_worker, rows, topic, keeps):
+    returned = run_on_worker(rows("valid", warnings={topic: "in any words"}))
     assert returned.row.keeps == keeps
     assert ("n1/node.log" in returned.files) == (keeps == "all")
 
