@@ -1,15 +1,13 @@
 """`splitbrain replay`: re-run a recorded test, from its artefact or its run directory.
 
-`harness.stored_runs.artefact` builds the replayed test and interprets its results.
+`harness.replay` builds the replayed test, searches for a failing seed, and interprets its results.
 """
 
 from __future__ import annotations
 
-import shutil
-import signal
 from collections import Counter
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -33,6 +31,7 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.replay.difference import Difference, first_difference, have_same_history, list_changed_versions
 from splitbrain.harness.replay.plan import build_replay_test, is_exact_replay
 from splitbrain.harness.replay.recurrence import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
+from splitbrain.harness.replay.search import search_seeds
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.environment import choose
 from splitbrain.harness.run.wrapper import WRAPPERS
@@ -357,48 +356,38 @@ class Replay:
         }
 
 
-class _OutOfTime(BaseException):
-    """The budget of a search is spent."""
-
-
 def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
     """Replay with one seed after another until the recorded failure appears, and report that run."""
-
-    def interrupt(*_: object) -> None:
-        raise _OutOfTime
-
-    failure = replay.artefact.failure
     terminal = replay.terminal
-    failing = directory = None
-    terminal.say(f"looking for {failure}, for up to {wall_s} s")
-    previous = signal.signal(signal.SIGALRM, interrupt)
-    signal.alarm(wall_s)
-    try:
-        while failing is None and len(replay.runs) < times:
-            test = replay.build_test(len(replay.runs))
-            directory = create_run_directory(replay.store, test.name, say=terminal.say)
-            replay.runs.append((directory, results := execute(test, directory, terminal)))
-            failing = directory if find_recurrence(failure, results) else None
-            terminal.say(f"seed {test.seed}: {results.verdict}: {directory.path}: {results.reason}")
-    except _OutOfTime:
-        if directory is not None and not directory.results.exists():
-            shutil.rmtree(directory.path)
-    finally:
-        signal.alarm(0)
-        signal.signal(signal.SIGALRM, previous)
+    tests = map(replay.build_test, range(times))
+    run_test = partial(execute, terminal=terminal)
+    search = search_seeds(replay.artefact.failure, tests, run_test, replay.store, wall_s, terminal.say)
+    replay.runs += search.runs
+
     verdict = merge([Verdict.UNKNOWN, *(results.verdict for results in replay.outcomes)])  # no pass refutes a failure
+    if search.found is None:
+        _report_fruitless_search(replay, times, verdict)
+        return verdict
+
+    directory, results = search.runs[-1]
     if terminal.json:
-        terminal.document({"verdict": verdict, "found": failing and str(failing.path), **replay.describe_runs()})
-    elif failing is not None:
-        print_results(test, results, failing, terminal)
-        terminal.verdict(verdict, f"{verdict}: the failure recurred with seed {test.seed}, which repeats it")
+        terminal.document({"verdict": verdict, "found": str(directory.path), **replay.describe_runs()})
     else:
-        hint = f"raise {'--times' if len(replay.runs) == times else '--wall'}, add --fail-fast, or shrink the run first"
-        if others := [run.path for run, outcome in replay.runs if outcome.verdict is Verdict.INVALID]:
-            hint = f"see whether {others[0]} has the same bug, or {hint}"
-        summary = f"none of {len(replay.runs)} seeds failed as recorded{replay.format_other_failures()}; {hint}"
-        terminal.verdict(verdict, f"{verdict}: {summary}")
+        print_results(search.found, results, directory, terminal)
+        terminal.verdict(verdict, f"{verdict}: the failure recurred with seed {search.found.seed}, which repeats it")
     return verdict
+
+
+def _report_fruitless_search(replay: Replay, times: int, verdict: Verdict) -> None:
+    if replay.terminal.json:
+        replay.terminal.document({"verdict": verdict, "found": None, **replay.describe_runs()})
+        return
+    limit = "--times" if len(replay.runs) == times else "--wall"
+    hint = f"raise {limit}, add --fail-fast, or shrink the run first"
+    if others := [run.path for run, outcome in replay.runs if outcome.verdict is Verdict.INVALID]:
+        hint = f"see whether {others[0]} has the same bug, or {hint}"
+    summary = f"none of {len(replay.runs)} seeds failed as recorded{replay.format_other_failures()}; {hint}"
+    replay.terminal.verdict(verdict, f"{verdict}: {summary}")
 
 
 def _run_for_bisect(replay: Replay, times: int) -> int:
