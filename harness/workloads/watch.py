@@ -233,6 +233,7 @@ class Watch(Workload):
     calls: ClassVar[Sequence[str]] = ("put", "delete", "scan", "watch")
     methods: ClassVar[Mapping[str, str]] = {"put-many": "put_many"}
     reads = ("scan", *_POLLS)
+    stream_reads = _POLLS
     relaxations: ClassVar[Sequence[str]] = (REDELIVERS, SESSION_SCANS)
     unit = "directory"
     is_prefix_closed = is_repeatable = True

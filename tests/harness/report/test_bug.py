@@ -10,7 +10,12 @@ import sysconfig
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.report.bug.document import BugReport
+from splitbrain.harness.report.bug.reproducer import Read
 from splitbrain.harness.safety.variables import Variables
 from support import crashing_store
 from support.layers import require_layers
@@ -153,3 +158,21 @@ def test_values_are_hidden_even_if_short_cut_off_or_on_several_lines():
         "1 pin=$PIN 47110 $CERTIFICATE $CERTIFICATE..."
     )
     assert Variables([("PW", 'pä"ss')]).hide(json.dumps(['pä"ss'])) == '["$PW"]'
+
+
+@pytest.mark.parametrize(
+    ("workload", "f", "expected"),
+    [
+        ("watch", "watch", Read("scan", 1, drains=False)),
+        ("feed", "watch", None),
+        ("own.py:OwnFeed", "watch", None),
+        ("queue", "dequeue", Read("dequeue", 1, drains=True)),
+    ],
+)
+def test_the_commands_read_only_with_a_call_that_needs_just_the_key(tmp_path, monkeypatch, workload, f, expected):
+    monkeypatch.chdir(tmp_path)
+    Path("own.py").write_text("from splitbrain.harness.workloads import watch\nclass OwnFeed(watch.Feed): pass")
+    checks = {"linearizable": {"verdict": "invalid", "violation": {"window": [{"f": f, "key": 1}]}}}
+    Path("results.json").write_text(json.dumps({"verdict": "invalid", "reason": "", "checks": checks}))
+    test = replace(define(Options(env="sim"), seed=1), workload=workload)
+    assert BugReport(tmp_path, test, tmp_path)._choose_read() == expected
