@@ -9,10 +9,10 @@ Streams must outlive faults, so a round has a single key. Half of the clients on
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace as replace_result
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from msgspec import Struct, ValidationError, convert, to_builtins
 from msgspec.structs import replace
@@ -43,21 +43,38 @@ from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.pace import Pace
 
 _NAMES = "abcdef"
+"""The entries of a directory."""
 _POLLS = ("watch", FINAL_WATCH)
-_STEADY, _RESTLESS, _SLOW = _SLOTS = range(3)
+_FINAL_CALLS = ("put", "scan", "watch")
+
+_STEADY = 0
+_RESTLESS = 1
+_SLOW = 2
+
 _REOPEN_SHARE = 0.15
+"""How often the poll of a restless stream reopens it."""
 _SLEEP_SHARE = 0.2
+"""How often a slow stream falls asleep after a poll."""
 _MAX_SLEEP_NS = 4_000_000_000
 _SKIP_SHARE = 0.3
 """How often an expired stream resumes at the newest revision, since the oldest may keep slipping away."""
 _MAX_RECENT = 500
+"""How many revisions before the newest are remembered as places to reopen a stream."""
+
+_WRITER_WEIGHT = 20
+"""How much likelier than a watcher another thread is to make a final call."""
 _MIN_POLL_GAP_NS = 10_000_000
 _RETRY_GAP_NS = 100_000_000
 _MAX_FINAL_ERRORS = 3
 _MIN_REFUSALS = 30
 """If a kind of write was refused this often and never succeeded, that is not chance."""
 
-_Slot = tuple[Thread, int]
+
+class _Slot(NamedTuple):
+    """Identifies a stream. `number` is `_STEADY`, `_RESTLESS` or `_SLOW`."""
+
+    thread: Thread
+    number: int
 
 
 class _Cursor(Struct, frozen=True):
@@ -71,7 +88,12 @@ class _Cursor(Struct, frozen=True):
 
 
 class _Streams(Struct, frozen=True):
-    """What the events of one key say about its streams. `marker` is the value of the last put, at `marker_revision`."""
+    """What the events of one key say about its streams.
+
+    `invocations` has the last invocation of each thread, and `recent` the latest revisions in ascending order.
+    `marker` is the value of the last put: a stream has caught up once it reaches `marker_revision`, which is unbounded
+    until the put's reply or a stream shows it.
+    """
 
     key: Key
     cursors: Mapping[_Slot, _Cursor] = {}
@@ -87,41 +109,82 @@ class _Streams(Struct, frozen=True):
         return replace(self, cursors={**self.cursors, slot: replace(self.get(slot), **fields)})
 
     def poll(self, context: Context, slot: _Slot, f: str = "watch") -> Event:
-        """Return the invocation that continues the stream, or else opens it."""
+        """Return the invocation that continues the stream, or else opens it after some revision."""
         cursor = self.get(slot)
         skips = cursor.has_expired and context.random.random() < _SKIP_SHARE
-        after = None if cursor.is_open else max(cursor.after, self.recent[-1]) if skips else cursor.after
-        return context.invocation(slot[0], f, self.key, [slot[1], after])
+        if cursor.is_open:
+            after = None
+        elif skips:
+            after = max(cursor.after, self.recent[-1])
+        else:
+            after = cursor.after
+        return context.invocation(slot.thread, f, self.key, [slot.number, after])
 
     def update(self, thread: Thread, event: Event) -> _Streams:
         if event.type == "invoke":
             return replace(self, invocations={**self.invocations, thread: event})
         if event.f not in _POLLS and is_answer(event):
-            revision = event.value if event.type == "ok" and type(event.value) is int else None
-            streams = self._add_revision(revision or 0)
-            if event.f != "put" or event.type != "ok":
-                return streams
-            return replace(streams, marker=self.invocations[thread].value[1], marker_revision=revision or UNBOUNDED)
-        if (reply := _parse_reply(event)) is None:  # the client may have been replaced, with all its streams
-            closed = {
-                slot: replace(cursor, is_open=False) for slot, cursor in self.cursors.items() if slot[0] == thread
-            }
-            return replace(self, cursors={**self.cursors, **closed})
-        number, after = self.invocations[thread].value
-        cursor = self.get((thread, number))
+            return self._record_answer(thread, event)
+        reply = _parse_reply(event)
+        if reply is None:  # after an error, the client may have been replaced, with all its streams
+            return self._close_all(thread)
+        return self._move_cursor(thread, reply, event.time)._record_changes(reply)
+
+    def _record_answer(self, thread: Thread, event: Event) -> _Streams:
+        """Note the revision of a write, if the system returns it. A put becomes the new marker."""
+        if event.type != "ok":
+            return self
+        revision = event.value if type(event.value) is int else 0  # `True` is no revision
+        streams = self._add_revision(revision)
+        if event.f != "put":
+            return streams
+        written = self.invocations[thread].value[1]
+        return replace(streams, marker=written, marker_revision=revision or UNBOUNDED)
+
+    def _close_all(self, thread: Thread) -> _Streams:
+        closed = {
+            slot: replace(cursor, is_open=False) for slot, cursor in self.cursors.items() if slot.thread == thread
+        }
+        return replace(self, cursors={**self.cursors, **closed})
+
+    def _move_cursor(self, thread: Thread, reply: WatchReply, time_ns: int) -> _Streams:
+        number, opened_after = self.invocations[thread].value
+        slot = _Slot(thread, number)
+        cursor = self.get(slot)
+        was_opened = opened_after is not None
+        start = opened_after if was_opened else cursor.after
+        position = max(start, reply.position, reply.expired or 0)
+
+        has_moved = was_opened or position != cursor.after
+        moved_ns = time_ns if has_moved else cursor.moved_ns
         has_expired = reply.expired is not None
-        position = max(cursor.after if after is None else after, reply.position, reply.expired or 0)
-        moved_ns = cursor.moved_ns if after is None and position == cursor.after else event.time
-        cursor = _Cursor(position, not has_expired, has_expired, moved_ns, cursor.wakes_ns)
-        marked = next((revision for revision, _, value in reply.events if value == self.marker), UNBOUNDED)
-        return replace(
-            self._add_revision(reply.events[-1][0] if reply.events else 0),
-            cursors={**self.cursors, (thread, number): cursor},
-            marker_revision=min(marked, self.marker_revision),
-        )
+        return self.change(slot, after=position, is_open=not has_expired, has_expired=has_expired, moved_ns=moved_ns)
+
+    def _record_changes(self, reply: WatchReply) -> _Streams:
+        """Note the last revision that a poll has delivered, and the marker's revision if the poll shows it."""
+        if not reply.events:
+            return self
+        last_revision, _, _ = reply.events[-1]
+        streams = self._add_revision(last_revision)
+        for revision, _, value in reply.events:
+            if value == self.marker:
+                return replace(streams, marker_revision=min(revision, self.marker_revision))
+        return streams
 
     def _add_revision(self, revision: int) -> _Streams:
-        return replace(self, recent=(*self.recent[-_MAX_RECENT:], revision)) if revision > self.recent[-1] else self
+        if revision <= self.recent[-1]:
+            return self
+        return replace(self, recent=(*self.recent[-_MAX_RECENT:], revision))
+
+
+def _rebuild_streams(pace: Pace) -> list[_Streams]:
+    """Return the streams of each key as the history leaves them, in the order in which the keys were first used."""
+    by_key: dict[Key, _Streams] = {}
+    for event in pace.events:
+        if event.process != NEMESIS:
+            streams = by_key.get(event.key) or _Streams(event.key)
+            by_key[event.key] = streams.update(thread_of(event, pace.workers), event)
+    return list(by_key.values())
 
 
 def _parse_reply(event: Event) -> WatchReply | None:
@@ -133,7 +196,7 @@ def _parse_reply(event: Event) -> WatchReply | None:
 
 
 class _Traffic(Struct, frozen=True):
-    """The endless generator of the main phase. The first `watchers` threads only watch. If there are none, all do."""
+    """The endless generator of the main phase. The first `watchers` threads only watch."""
 
     workload: Watch
     watchers: int
@@ -142,26 +205,43 @@ class _Traffic(Struct, frozen=True):
     def next(self, context: Context) -> Step | None:
         if not context.free:
             return PENDING, self
+        thread = context.random.choice(context.free)
+        if self._should_poll(context, thread):
+            return self._poll(context, thread)
+        return self._write_or_scan(context, thread), self
+
+    def _should_poll(self, context: Context, thread: Thread) -> bool:
+        if "watch" not in self.workload.calls:
+            return False
+        if self.watchers:
+            return thread in range(self.watchers)
+        return context.random.random() < 1 / 2  # without watchers, each thread has both jobs
+
+    def _write_or_scan(self, context: Context, thread: Thread) -> Event:
         random = context.random
         calls = self.workload.calls
-        thread = random.choice(context.free)
-        if "watch" in calls and (thread in range(self.watchers) if self.watchers else random.random() < 1 / 2):
-            return self._poll(context, thread)
-        scans = ["scan"] * ("scan" in calls) * (1 if "watch" in calls else 3)
-        f = random.choice(["put", "put-many" if self.workload.has_put_many else "put", "delete", "delete", *scans])
-        items = [[name, f"{name}{context.index}"] for name in random.sample(_NAMES, random.randint(2, 3))]
-        value = {"put": items[0], "put-many": items, "delete": items[0][0], "scan": None}[f]
-        return context.invocation(thread, f, self.streams.key, value), self
+        choices = ["put", "put-many" if self.workload.has_put_many else "put", "delete", "delete"]
+        if "scan" in calls:
+            scan_weight = 1 if "watch" in calls else 3  # without watches, only scans observe the writes
+            choices += ["scan"] * scan_weight
+        f = random.choice(choices)
+
+        names = random.sample(_NAMES, random.randint(2, 3))
+        items = [[name, f"{name}{context.index}"] for name in names]  # the index makes each value unique
+        values = {"put": items[0], "put-many": items, "delete": names[0], "scan": None}
+        return context.invocation(thread, f, self.streams.key, values[f])
 
     def _poll(self, context: Context, thread: Thread) -> Step:
         random = context.random
         streams = self.streams
-        slots = [(thread, number) for number in _SLOTS]
-        slot = random.choice([slot for slot in slots if streams.get(slot).wakes_ns <= context.time_ns])
-        if slot[1] == _SLOW and random.random() < _SLEEP_SHARE:
+        slots = [_Slot(thread, number) for number in (_STEADY, _RESTLESS, _SLOW)]
+        awake = [slot for slot in slots if streams.get(slot).wakes_ns <= context.time_ns]
+        slot = random.choice(awake)
+        if slot.number == _SLOW and random.random() < _SLEEP_SHARE:
             streams = streams.change(slot, wakes_ns=context.time_ns + random.randrange(_MAX_SLEEP_NS))
-        elif slot[1] == _RESTLESS and random.random() < _REOPEN_SHARE:
-            past = streams.recent[-round(len(streams.recent) ** random.random())]
+        elif slot.number == _RESTLESS and random.random() < _REOPEN_SHARE:
+            age = round(len(streams.recent) ** random.random())  # log-uniform, so the near past is likelier
+            past = streams.recent[-age]
             after = random.choice([streams.recent[0], past, streams.get(slot).after, streams.recent[-1]])
             streams = streams.change(slot, after=after, is_open=False)
         return streams.poll(context, slot), replace(self, streams=streams)
@@ -178,11 +258,10 @@ class _FinalCall(Struct, frozen=True):
     watchers: int
 
     def next(self, context: Context) -> Step | None:
-        weights = [1 if thread in range(self.watchers) else 20 for thread in context.threads]
-        value = {"put": [_NAMES[0], f"final{context.index}"], "scan": None, "watch": [_RESTLESS, 0]}[self.f]
-        return context.invocation(
-            context.random.choices(context.threads, weights)[0], self.f, self.key, value
-        ), EXHAUSTED
+        weights = [1 if thread in range(self.watchers) else _WRITER_WEIGHT for thread in context.threads]
+        [thread] = context.random.choices(context.threads, weights)
+        values = {"put": [_NAMES[0], f"final{context.index}"], "scan": None, "watch": [_RESTLESS, 0]}
+        return context.invocation(thread, self.f, self.key, values[self.f]), EXHAUSTED
 
     def update(self, context: Context, event: Event) -> Generator:
         return self
@@ -198,34 +277,75 @@ class _CatchUp(Struct, frozen=True):
     errors: Mapping[Thread, int] = {}
 
     def next(self, context: Context) -> Step | None:
-        now_ns = context.time_ns
-        streams = self.streams
-        began_ns = now_ns if self.began_ns is None else self.began_ns
-        # Perhaps only the leader serves watches. So once it has, the clients of other nodes need not succeed.
-        failing = {thread for thread, count in self.errors.items() if count >= _MAX_FINAL_ERRORS and self.finished}
-        threads = {*context.free} - failing
-        if not (slots := [slot for slot in streams.cursors if slot[0] in threads and slot not in self.finished]):
+        slots = self._list_unfinished(context)
+        if not slots:
             return (PENDING, self) if context.busy else None
-        slot = min(slots, key=lambda slot: streams.get(slot).wakes_ns)
-        if (cursor := streams.get(slot)).wakes_ns > now_ns:
+        slot = min(slots, key=lambda slot: self.streams.get(slot).wakes_ns)
+        cursor = self.streams.get(slot)
+        if cursor.wakes_ns > context.time_ns:
             return Later(cursor.wakes_ns), self
-        is_overdue = now_ns - max(cursor.moved_ns, began_ns) >= self.limit_ns
-        is_final = cursor.is_open and (is_overdue or cursor.after >= streams.marker_revision)
-        return streams.poll(context, slot, FINAL_WATCH if is_final else "watch"), replace(self, began_ns=began_ns)
+
+        began_ns = context.time_ns if self.began_ns is None else self.began_ns
+        is_overdue = context.time_ns - max(cursor.moved_ns, began_ns) >= self.limit_ns
+        has_caught_up = cursor.after >= self.streams.marker_revision
+        is_final = cursor.is_open and (is_overdue or has_caught_up)
+        invocation = self.streams.poll(context, slot, FINAL_WATCH if is_final else "watch")
+        return invocation, replace(self, began_ns=began_ns)
+
+    def _list_unfinished(self, context: Context) -> list[_Slot]:
+        """Return the streams of free threads that still have to be polled."""
+        threads = set(context.free)
+        if self.finished:
+            # Perhaps only the leader serves watches. So once it has, the clients of other nodes need not succeed.
+            threads -= {thread for thread, count in self.errors.items() if count >= _MAX_FINAL_ERRORS}
+        return [slot for slot in self.streams.cursors if slot.thread in threads and slot not in self.finished]
 
     def update(self, context: Context, event: Event) -> Generator:
-        streams = self.streams.update(thread := thread_of(event, context.workers), event)
+        thread = thread_of(event, context.workers)
+        streams = self.streams.update(thread, event)
         if event.type == "invoke":
             return replace(self, streams=streams)
-        slot = thread, streams.invocations[thread].value[0]
+
+        number, _ = streams.invocations[thread].value
+        slot = _Slot(thread, number)
         if event.type != "ok":
             errors = {**self.errors, thread: self.errors.get(thread, 0) + 1}
             return replace(self, streams=streams.change(slot, wakes_ns=event.time + _RETRY_GAP_NS), errors=errors)
-        if (reply := _parse_reply(event)) is None or (event.f == FINAL_WATCH and reply.expired is None):
+
+        reply = _parse_reply(event)
+        if reply is None or (event.f == FINAL_WATCH and reply.expired is None):
             return replace(self, streams=streams, finished=self.finished | {slot})
+
+        # The longer a stream has been silent, the less often it is polled.
         idle_ns = event.time - max(streams.get(slot).moved_ns, self.began_ns or 0)
         gap_ns = 0 if reply.events else max(_MIN_POLL_GAP_NS, idle_ns // 10)
         return replace(self, streams=streams.change(slot, wakes_ns=event.time + gap_ns))
+
+
+def _continues_closed_stream(poll: Event, watched: Mapping[object, Key]) -> bool:
+    """Return whether the poll gives no revision to start after, although its slot does not watch its key."""
+    number, after = poll.value[:2]
+    return after is None and (number not in watched or watched[number] != poll.key)
+
+
+async def _call_watch(client: Client, poll: Event, watched: dict[object, Key]) -> object:
+    """Return the reply to a poll, and note in `watched` whether its stream is still open."""
+    reply = await client.call("watch", poll.key, *poll.value)
+    number = poll.value[0]
+    if isinstance(reply, Mapping) and reply.get("expired") is not None:
+        watched.pop(number, None)
+    else:
+        watched[number] = poll.key
+    return reply
+
+
+def _list_arguments(operation: Event) -> list[object]:
+    """Return the arguments of a write or a scan that follow the key."""
+    if operation.f == "scan":
+        return []
+    if operation.f in ("delete", "put-many"):
+        return [operation.value]
+    return list(operation.value)
 
 
 class Watch(Workload):
@@ -236,7 +356,8 @@ class Watch(Workload):
     stream_reads = _POLLS
     relaxations: ClassVar[Sequence[str]] = (REDELIVERS, SESSION_SCANS)
     unit = "directory"
-    is_prefix_closed = is_repeatable = True
+    is_prefix_closed = True
+    is_repeatable = True
 
     def __init__(self) -> None:
         self.has_put_many: bool | None = None
@@ -248,50 +369,51 @@ class Watch(Workload):
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         watchers = self._count_watchers(pace)
-        names = [f for f in self.calls if f in ("put", "scan", "watch")]
+        names = [f for f in self.calls if f in _FINAL_CALLS]
         return clients(phases(*(_FinalCall(f, key, watchers) for key in unserved for f in names)))
 
     def unserved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:
         served = {(event.f, event.key) for event in final if event.type == "ok"}
-        return [key for key in keys if any((f, key) not in served for f in {"put", "scan", "watch"} & {*self.calls})]
+        required = [f for f in self.calls if f in _FINAL_CALLS]
+        return [key for key in keys if any((f, key) not in served for f in required)]
 
     def catch_up_generator(self, pace: Pace, limit_s: float) -> Generator:
         """Continue the streams of the last key. For every key, some restless streams read the whole log again."""
-        by_key: dict[Key, _Streams] = {}
-        for event in pace.events:
-            if event.process != NEMESIS:
-                streams = by_key.get(event.key) or _Streams(event.key)
-                by_key[event.key] = streams.update(thread_of(event, pace.workers), event)
         generators: list[Generator] = []
-        for streams in reversed(by_key.values()):
-            cursors = {} if generators else dict(streams.cursors)
+        for streams in reversed(_rebuild_streams(pace)):
+            is_last_key = not generators
+            cursors = dict(streams.cursors) if is_last_key else {}
             for thread, _ in streams.cursors:
-                after = 0 if thread in range(pace.nodes) else streams.get((thread, _RESTLESS)).after
-                cursors[thread, _RESTLESS] = _Cursor(after)
+                restless = _Slot(thread, _RESTLESS)
+                reads_whole_log = thread in range(pace.nodes)  # one thread for each node
+                cursors[restless] = _Cursor(after=0 if reads_whole_log else streams.get(restless).after)
             generators.append(_CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
-        return clients(TimeLimit(2 * limit_s + len(generators), phases(*generators)))
+        # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.
+        total_limit_s = 2 * limit_s + len(generators)
+        return clients(TimeLimit(total_limit_s, phases(*generators)))
 
     def _count_watchers(self, pace: Pace) -> int:
         return pace.readers_among(pace.workers) if "watch" in self.calls else 0
 
     async def call(self, client: Client, operation: Event) -> Completion:
         """Call the client's method. Streams and sessions end with their client, which the history must show."""
-        f = operation.f
-        key = operation.key
-        value = operation.value
+        # The session is put back only if the call succeeds.
         owner, watched = self._sessions.pop(operation.process, (client, {}))
-        if owner is not client or (f in _POLLS and value[1] is None and watched.get(value[0], ...) != key):
-            raise Definite("the stream is not open" if owner is client else "the client was replaced")
+        if owner is not client:
+            raise Definite("the client was replaced")
+        if operation.f in _POLLS and _continues_closed_stream(operation, watched):
+            raise Definite("the stream is not open")
         if self.has_put_many is None:
             self.has_put_many = isinstance(client, HasOptionalMethods) and await client.has_method("put_many")
-        arguments = [] if f == "scan" else [value] if f in ("delete", "put-many") else value
-        result = await client.call("watch" if f in _POLLS else self.methods.get(f, f), key, *arguments)
-        if f in _POLLS:
-            watched[value[0]] = key
-            if isinstance(result, Mapping) and result.get("expired") is not None:
-                del watched[value[0]]
+
+        if operation.f in _POLLS:
+            result = await _call_watch(client, operation, watched)
+        else:
+            method = self.methods.get(operation.f, operation.f)
+            result = await client.call(method, operation.key, *_list_arguments(operation))
         self._sessions[operation.process] = client, watched
-        if result is False and f not in self.reads:
+
+        if result is False and operation.f not in self.reads:
             return Completion("fail", error="refused")
         recorded = to_builtins(result)  # a copy, which the client cannot change any more
         if recorded != to_builtins(result, builtin_types=(bytes,)):  # as base64, they would look invented
@@ -307,18 +429,24 @@ class Watch(Workload):
     def _find_coverage_gap(self, history: History) -> str:
         """Return why a history without violations is inconclusive, or an empty string."""
         successes = defaultdict[Key, set[str]](set)
-        refusals = Counter[str]()
+        refusals: dict[str, int] = {}
         for row in list_rows(history):
-            refusals[row.f] += row.error in ANSWERS
+            refusals.setdefault(row.f, 0)
+            if row.error in ANSWERS:
+                refusals[row.f] += 1
             if row.status == "ok":
                 successes[row.key].add(row.f)
-                if row.f not in self.reads:
+                if row.f not in self.reads:  # only a final watch after the last write counts
                     successes[row.key].discard(FINAL_WATCH)
+
         for f, count in refusals.items():
             if count >= _MIN_REFUSALS and not any(f in names for names in successes.values()):
                 return f"all {count} answers to {f} were false; return the revision if it took effect"
-        behind = [key for key, names in successes.items() if "watch" in self.calls and FINAL_WATCH not in names]
-        return f"key {behind[0]}: no stream was read up to the last write, whose event may be lost" if behind else ""
+        if "watch" in self.calls:
+            for key, names in successes.items():
+                if FINAL_WATCH not in names:
+                    return f"key {key}: no stream was read up to the last write, whose event may be lost"
+        return ""
 
 
 class Scan(Watch):
