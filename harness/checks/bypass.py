@@ -6,6 +6,8 @@ No fault can disturb such clients, so their history would always be valid.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import reduce
+from itertools import product
 
 from splitbrain.checkers.history import Event, Process
 from splitbrain.harness.cluster.ledger import Downtime
@@ -21,11 +23,17 @@ def describe_bypass(
     Reads do not count, since a client may answer them from a cache.
     """
     outages = _find_outages(nodes, downtime)
+    if not outages:
+        return None
+
     invocations: dict[Process, Event] = {}
-    for event in events if outages else ():
+    for event in events:
         if event.type == "invoke":
             invocations[event.process] = event
-        if event.type != "ok" or not is_update(call := invocations[event.process]):
+        if event.type != "ok":
+            continue
+        call = invocations[event.process]
+        if not is_update(call):
             continue
         if any(begin < call.time / 1e9 and event.time / 1e9 < end for begin, end in outages):
             return (
@@ -38,8 +46,15 @@ def describe_bypass(
 
 def _find_outages(nodes: Sequence[str], downtime: Sequence[Downtime]) -> list[Interval]:
     """Return the intervals in which all nodes were down."""
-    outages, *others = ([(down.begin, down.end) for down in downtime if down.node == node] for node in nodes)
-    for intervals in others:
-        overlaps = ((max(a[0], b[0]), min(a[1], b[1])) for a in outages for b in intervals)
-        outages = [(begin, end) for begin, end in overlaps if begin < end]
-    return outages
+    by_node = [[(down.begin, down.end) for down in downtime if down.node == node] for node in nodes]
+    return reduce(_intersect, by_node)
+
+
+def _intersect(left: Sequence[Interval], right: Sequence[Interval]) -> list[Interval]:
+    overlaps = []
+    for (left_begin, left_end), (right_begin, right_end) in product(left, right):
+        begin = max(left_begin, right_begin)
+        end = min(left_end, right_end)
+        if begin < end:
+            overlaps.append((begin, end))
+    return overlaps

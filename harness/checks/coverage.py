@@ -53,6 +53,7 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Chec
             errors = (event.error for event in reversed(events) if event.f == f and isinstance(event.error, str))
             last_error = describe_last_error(next(errors, "none"), test.operation_timeout_s)
             return Check(Verdict.UNKNOWN, f"no {f} succeeded in {count} attempts; {last_error}")
+
     blocking_text = " and ".join(f"`{name}` for {seconds * 1e3:.0f} ms" for name, seconds in blocking.methods.items())
     if blocking_text and not blocking.apart:
         cause = f"a method of the client blocks the event loop that all clients share: {blocking_text}"
@@ -60,33 +61,33 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Chec
     updates, pairs = count_overlaps(events, WORKLOADS.find(test.workload).reads)
     if test.concurrency > 1 and updates >= _MIN_UPDATES_TO_EXPECT_OVERLAP and not pairs:
         return Check(Verdict.UNKNOWN, f"no two of {updates} updates overlapped on the same object: nothing competed")
-    note = (
-        f"; each client has had an event loop of its own, since a method blocks it: {blocking_text}"
-        if blocking_text
-        else ""
-    )
+
     kinds = ", ".join(sorted(attempts))
-    return Check(
-        Verdict.VALID, f"every kind of operation was answered: {kinds}; {pairs} pairs of updates overlapped{note}"
-    )
+    reason = f"every kind of operation was answered: {kinds}; {pairs} pairs of updates overlapped"
+    if blocking_text:
+        reason += f"; each client has had an event loop of its own, since a method blocks it: {blocking_text}"
+    return Check(Verdict.VALID, reason)
 
 
 def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int, int]:
     """Return how many updates were answered, and how many pairs of them overlapped on the same object."""
     invoked: dict[Process, int] = {}
-    answered: set[int] = set()
+    answered: set[int] = set()  # two indexes for each update: its invocation and its completion
     for index, event in enumerate(events):
         if event.type == "invoke":
             invoked[event.process] = index
         elif event.f not in reads and (event.type == "ok" or event.error in ANSWERS) and event.process in invoked:
             answered |= {invoked[event.process], index}
+
     pending: Counter[Key] = Counter()
     pairs = 0
     for index in sorted(answered):
         event = events[index]
         if event.type == "invoke":
             pairs += pending[event.key]
-        pending[event.key] += 1 if event.type == "invoke" else -1
+            pending[event.key] += 1
+        else:
+            pending[event.key] -= 1
     return len(answered) // 2, pairs
 
 
@@ -106,24 +107,33 @@ def check_nemesis(
     """
     counts = Counter(row.fault for row in faults)
     if missing := [name for name in names if not counts[name]]:
-        advice = _NO_TRIGGER_HINT if any(fault_type(name).is_triggered for name in missing) else ""
-        unmatched = [short(str(pattern)) for name, pattern in (patterns or {}).items() if name in missing]
-        causes = "".join(f"; no node that could be targeted logged a line that matches `{text}`" for text in unmatched)
-        causes += "".join(f"; {name}: {why}" for name, why in find_skip_reasons(events).items() if name in missing)
-        return Check(Verdict.UNKNOWN, f"inconclusive: no {' and no '.join(missing)} took place{causes}", advice)
+        return _explain_missing_faults(missing, patterns or {}, events)
     if unproved := [f"inconclusive: {_describe_unproved_fault(row)}" for row in faults if not row.proved]:
         return Check(Verdict.UNKNOWN, unproved[0], "\n".join(unproved[1:]))
     if not names:
         return Check(Verdict.VALID, "no faults were requested")
+
     unanswered = Counter(row.fault for row in faults if row.unanswered)
     counts -= unanswered
-    if missing := [name for name in names if not counts[name] and (name in named or not counts)]:
+    required = named if counts else names
+    if missing := [name for name in names if name in required and not counts[name]]:
         kinds = " or ".join(missing)
         return Check(Verdict.UNKNOWN, f"inconclusive: nothing was answered during or around any {kinds}")
     summary = ", ".join(f"{counts[name]} x {name}" for name in names)
     if unanswered:
         summary += f", not counting {unanswered.total()} around which nothing was answered"
     return Check(Verdict.VALID, f"there is evidence of every fault: {summary}")
+
+
+def _explain_missing_faults(missing: Sequence[str], patterns: Mapping[str, object], events: Sequence[Event]) -> Check:
+    """Return the unknown check for faults that never took place, with the causes that are known."""
+    parts = [f"inconclusive: no {' and no '.join(missing)} took place"]
+    for name, pattern in patterns.items():
+        if name in missing:
+            parts.append(f"no node that could be targeted logged a line that matches `{short(str(pattern))}`")
+    parts += [f"{name}: {why}" for name, why in find_skip_reasons(events).items() if name in missing]
+    advice = _NO_TRIGGER_HINT if any(fault_type(name).is_triggered for name in missing) else ""
+    return Check(Verdict.UNKNOWN, "; ".join(parts), advice)
 
 
 def _describe_unproved_fault(row: FaultRow) -> str:
@@ -138,7 +148,8 @@ def _describe_unproved_fault(row: FaultRow) -> str:
         partly = f"was only partly effective: {describe_missed_processes(row.evidence)}no evidence at"
         return f"{fault} {partly} {', '.join(unproved_nodes(row.evidence))} ({request})"
     hint = fault_type(row.fault).about.unproved_hint
-    return f"{fault} had no effect: no evidence of {request}{hint and f'; {hint}'}"
+    problem = f"{fault} had no effect: no evidence of {request}"
+    return f"{problem}; {hint}" if hint else problem
 
 
 class ErrorShare(msgspec.Struct, frozen=True):
@@ -172,5 +183,9 @@ def is_timeout_error(error: object) -> bool:
 
 def describe_last_error(error: object, operation_timeout_s: float) -> str:
     """Return `last error: ...`, with the setting to change if the error is a timeout."""
-    hint = f"; if operations need more than {operation_timeout_s:g} s, raise {describe_setting('operation_timeout')}"
-    return f"last error: {error}{hint if is_timeout_error(error) else ''}"
+    text = f"last error: {error}"
+    if is_timeout_error(error):
+        text += (
+            f"; if operations need more than {operation_timeout_s:g} s, raise {describe_setting('operation_timeout')}"
+        )
+    return text

@@ -108,7 +108,9 @@ async def _run_with_timeout(
             check = declared() if isinstance(declared, type) else copy.copy(declared)
             object.__setattr__(check, "system", system)  # it may be a frozen dataclass
             result = check.check(History.of_events(events), logs, nodes)
-            return _convert_result(declared, asyncio.run(result) if inspect.iscoroutine(result) else result)
+            if inspect.iscoroutine(result):
+                return _convert_result(declared, asyncio.run(result))
+            return _convert_result(declared, result)
         except BaseException as error:  # noqa: BLE001 - whatever the user's code raises
             return _convert_exception(declared, error)
 
@@ -141,10 +143,13 @@ def _convert_exception(declared: Declared, error: BaseException) -> Check:
     if isinstance(error, _MissingInput):
         return build_unknown_row(declared.name, str(error))
     frames = traceback.extract_tb(error.__traceback__)
-    own_frames = [frame for frame in frames if frame.filename == _find_source(declared)[0]]
-    where = f" ({Path(own_frames[-1].filename).name}:{own_frames[-1].lineno})" if own_frames else _locate(declared)
+    source_file, _ = _find_source(declared)
+    own_frames = [frame for frame in frames if frame.filename == source_file]
+    where = f" ({Path(source_file).name}:{own_frames[-1].lineno})" if own_frames else _locate(declared)
     if isinstance(error, AssertionError):
-        first_line, newline, rest = (str(error).strip() or frames[-1].line or "an assertion failed").partition("\n")
+        # A bare `assert` has no message, so its source line stands in.
+        message = str(error).strip() or frames[-1].line or "an assertion failed"
+        first_line, newline, rest = message.partition("\n")
         return _build_failed_row(declared.name, f"{first_line}{where}{newline}{rest}")
     problem = f"it raised {type(error).__name__}: {short(str(error))}{where}"
     return build_unknown_row(declared.name, problem, bound_detail("".join(traceback.format_exception(error))))

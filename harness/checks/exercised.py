@@ -21,8 +21,8 @@ DAMAGE_WARNING = "damage"
 class Request(msgspec.Struct, frozen=True):
     """Something that was asked of a run: a fault, a profile, a layer, or the retry of a crash point that has failed.
 
-    Either it happened `count` times, as the `evidence` says, or it was `skipped` for that reason. If it `is_required`,
-    a campaign passes its gate only if it happened in some run.
+    A request that happened has a `count` and `evidence`. Otherwise, `skipped` says why it did not happen. A campaign
+    passes its gate only if each required request happened in some run.
     """
 
     kind: str
@@ -45,11 +45,10 @@ def list_warnings(lacks_failover: bool, has_explored: bool, points: Sequence[Poi
     """Return the warnings by topic: `leader` and `files`. `points` is None without the disk layer."""
     warnings = {}
     if lacks_failover:
-        advice = (
-            "raise --time-limit, or set `has_failover = False` in the adapter if no other node can take over"
-            if has_explored
-            else "use --nemesis explore, or a longer --interval"
-        )
+        if has_explored:
+            advice = "raise --time-limit, or set `has_failover = False` in the adapter if no other node can take over"
+        else:
+            advice = "use --nemesis explore, or a longer --interval"
         warnings["leader"] = f"the leader never changed, so failover was not tested; {advice}"
     if points is not None and not any(_may_compact(row.point) for row in points):
         advice = "make them frequent with --tuning or the adapter's `stress_settings`, or raise --time-limit"
@@ -64,7 +63,8 @@ def _may_compact(point: str) -> bool:
 
 def is_rename_or_deletion(point: str) -> bool:
     """Return whether the point, such as `after rename wal.tmp -> wal (sync)`, renames or deletes a file."""
-    return point.split(" ")[1:2] in (["rename"], ["unlink"])
+    words = point.split(" ")
+    return len(words) > 1 and words[1] in ("rename", "unlink")
 
 
 def sum_point_rows(rows: Iterable[PointRow]) -> list[PointRow]:

@@ -63,7 +63,12 @@ def find_unexplained_exits(exits: Sequence[Exit], excuses: Sequence[Excuse]) -> 
 
 def excuse_exit(node_exit: Exit, excuses: Sequence[Excuse], is_certain: bool) -> Excuse | None:
     """Return an excuse of that certainty for the exit, if there is one."""
-    own = (excuse for excuse in excuses if (excuse.node, excuse.is_certain) == (node_exit.node, is_certain))
-    if (signal := node_exit.crash_signal) is not None:
-        own = (excuse for excuse in own if not excuse.signals or signal in excuse.signals)
-    return use_excuse((excuse for excuse in own if excuse.overlaps(node_exit.earliest_ns, node_exit.latest_ns)), EXITS)
+    signal = node_exit.crash_signal
+
+    def applies(excuse: Excuse) -> bool:
+        if excuse.node != node_exit.node or excuse.is_certain != is_certain:
+            return False
+        allows_signal = signal is None or not excuse.signals or signal in excuse.signals
+        return allows_signal and excuse.overlaps(node_exit.earliest_ns, node_exit.latest_ns)
+
+    return use_excuse(filter(applies, excuses), EXITS)

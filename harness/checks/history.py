@@ -50,8 +50,8 @@ def check_history(
     """Run the check named `linearizable`. Calls `on_violation` as soon as the history is known to be invalid.
 
     The search for further kinds of violation then gets its own time limit. The verdict is unknown if the checker
-    crashes, or if replies do not fit the model. `ends_ns` has the end of each main phase. In a history that
-    `is_cut_short`, only those violations count that no further operations could have explained.
+    crashes, or if replies do not fit the model. `ends_ns` has the end of each main phase. If the history was
+    cut short, a violation counts only if no further operations could have explained it.
     """
     try:
         history = History.of_events(events, HISTORY)
@@ -74,9 +74,11 @@ def check_history(
 
 
 def _may_still_become_valid(test: Test, history: History) -> bool:
-    """Return whether an invalid history is only so if it is complete, like that of a queue which was never drained."""
+    """Return whether further operations could make an invalid history valid, as with a queue that was not drained."""
     workload = test.new_workload()
-    if not workload.is_prefix_closed or type(workload).check_prefix is Workload.check_prefix:
+    # The default `check_prefix` would only repeat the check that has just failed.
+    has_own_prefix_check = type(workload).check_prefix is not Workload.check_prefix
+    if not workload.is_prefix_closed or not has_own_prefix_check:
         return False
     return workload.check_prefix(history, Budget(seconds=test.check_limit_s)).verdict is not Verdict.INVALID
 
@@ -107,10 +109,14 @@ def _describe_failures(result: Result, history: History, search: _SearchContext)
             is_complete &= is_part_complete
     except (Exception, SystemExit):  # noqa: BLE001 - whatever fails now, the verdict must not be lost
         is_complete = False
-    if not failures and (result.violation or result.anomaly or not result.failures):
+
+    has_only_custom_failures = result.failures and not result.violation and not result.anomaly
+    if not failures and not has_only_custom_failures:
         failures = [_build_first_failure(result, history)]
     custom, has_all_rules = convert_failures(result.failures)
-    return failed_check([*failures, *custom], CUSTOM_FAILURES if custom else legacy, is_complete and has_all_rules)
+    if custom:
+        legacy = CUSTOM_FAILURES
+    return failed_check([*failures, *custom], legacy, is_complete and has_all_rules)
 
 
 def _find_failures(
@@ -126,7 +132,7 @@ def _find_failures(
         source = result.violation.source
         checked_keys = set(source.history.columns.keys if source else ())
         rest = [index for index, op in enumerate(history) if op.key not in checked_keys]
-        if len(rest) in (0, len(history)):
+        if not rest or len(rest) == len(history):  # no key is left, or the next check would repeat this one
             return
         history = history.part(rest)
         result = _run_workload_check(search.test, history, search.meter.seconds_left)
@@ -172,6 +178,8 @@ def _build_first_failure(result: Result, history: History) -> CheckFailure:
         return CheckFailure(result.reason, result.anomaly.table(), result.anomaly)
     if result.violation is not None:
         return _to_failure(result.violation, result.reason)
+
+    # Values vary from run to run, so they must not become part of the signature.
     values = {
         text for op in history for text in _list_value_strings([op.key, op.value, op.result, op.actual, op.process])
     }

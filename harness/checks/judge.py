@@ -254,7 +254,11 @@ def _is_cut_short(observations: RunObservations, recovery: Check) -> bool:
 
 
 def _list_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:
-    return observations.main_phase_ends_ns or [(observations.began_ns or 0) + int(test.time_limit_s * 1e9)]
+    """Return when each main phase ended. Unless the run has noted that, its only phase ended at the time limit."""
+    if observations.main_phase_ends_ns:
+        return observations.main_phase_ends_ns
+    began_ns = observations.began_ns or 0
+    return [began_ns + int(test.time_limit_s * 1e9)]
 
 
 def _check_completeness(test: Test, observations: RunObservations, checks: Mapping[str, Check]) -> dict[str, Check]:

@@ -1,6 +1,7 @@
 """Whether a cluster answered its clients, and the violations of one that did not recover, stalled or crashed.
 
-Their rules are part of signatures, and must never change; see `checks.outcome`.
+Their rules are part of signatures, and must never change; see `checks.outcome`. Some rules read oddly, as in
+"not healthy s after", because they are the sentences of an early release without their numbers.
 
 A stall is a period in which no fault was active, but client operations kept failing.
 
@@ -44,7 +45,9 @@ _UNCAUGHT_EXCEPTION = 1
 """The exit code of Python after an exception that nothing caught."""
 
 _DOWN_AFTER_NS = 1_500_000_000
+"""How long after its last answer a cluster with failing operations counts as down."""
 _MIN_FAILURES = 10
+"""After this many failures before any fault, a type of operation that never succeeded counts as broken anyway."""
 
 
 class Stall(msgspec.Struct, frozen=True):
@@ -66,8 +69,11 @@ def find_first_stall(events: Sequence[Event], reads: Collection[str], limit_s: f
     times = [event.time for event in completions]
     for begin_ns, end_ns in _find_quiet_periods(events):
         quiet = completions[bisect_left(times, begin_ns) : bisect_left(times, end_ns)]
-        for kind in ("update", "read"):
-            same_kind = [event for event in quiet if (event.f in reads) == (kind == "read")]
+        by_kind = {
+            "update": [event for event in quiet if event.f not in reads],
+            "read": [event for event in quiet if event.f in reads],
+        }
+        for kind, same_kind in by_kind.items():
             if failed := _find_failure_streak(same_kind, limit_s):
                 return Stall(kind, failed[0].time, failed[-1].time, len(failed), str(failed[-1].error))
     return None
@@ -79,7 +85,8 @@ def _find_quiet_periods(events: Sequence[Event]) -> Iterator[tuple[float, float]
     for fault in recorded_faults(events):
         if healed_ns is not None and healed_ns < fault.start.invoked_ns:
             yield healed_ns, fault.start.invoked_ns
-        healed_ns = max(healed_ns or 0, math.inf if fault.ended is None else fault.ended.completed_ns)
+        ended_ns = math.inf if fault.ended is None else fault.ended.completed_ns
+        healed_ns = max(healed_ns or 0, ended_ns)
     if healed_ns is not None:
         yield healed_ns, math.inf
 
@@ -93,7 +100,8 @@ def _find_failure_streak(completions: Sequence[Event], limit_s: float) -> list[E
             failed = []
             streak_ns = 0
             continue
-        streak_ns += min(event.time - failed[-1].time, _MAX_COUNTED_GAP_NS) if failed else 0
+        if failed:
+            streak_ns += min(event.time - failed[-1].time, _MAX_COUNTED_GAP_NS)
         failed.append(event)
         if streak_ns >= limit_s * 1e9:
             return failed
@@ -136,6 +144,7 @@ def _format_exit_rule(ending: ProcessExit) -> str:
 
 def format_exception_suffix(line: str | None) -> str:
     """Return a space and the exception class named in a log line, or an empty string."""
+    # This matches `OSError` in "OSError: disk full", but no part of a path such as "/tmp/KeyError-1/log".
     match = re.search(r"(?<![\w/-])[A-Z][A-Za-z]*(?:Error|Exception)(?![\w/-])", line or "")
     return f" {match[0]}" if match else ""
 
@@ -236,7 +245,8 @@ def is_down(events: Sequence[Event], now_ns: int, ignored: Collection[str] = ())
             continue
         if is_answer(event):
             return has_failed and now_ns - event.time > _DOWN_AFTER_NS
-        has_failed = has_failed or (event.process != NEMESIS and event.type != "invoke")
+        if event.process != NEMESIS and event.type != "invoke":
+            has_failed = True
     return False
 
 

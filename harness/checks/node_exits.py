@@ -20,6 +20,8 @@ _MAX_LINE_LENGTH = 500
 _LINES_BEFORE_CAUSE = 2
 _MAX_QUOTED_LINES = 10
 _MAX_QUOTED_EXITS = 5
+_COMPARED_LENGTH = 100
+"""The line of a cause is recognized by its beginning, since either text may have been shortened."""
 
 
 class ExitRow(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,23 +65,25 @@ def check_exits(
 ) -> Check:
     """Check that no node crashed, given the exits that no fault explains. The detail quotes their logs.
 
-    If every exit is a failure, one with an outside cause makes the verdict unknown. So does a crash with an
-    uncertain excuse.
+    The verdict is unknown if a crash has an uncertain excuse, or if an exit must have an outside cause.
     """
-    detail = _quote_logs(sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit)), fatal_patterns)
-    failures = [node_exit for node_exit in exits if policy.is_failure(node_exit)]
-    doubts = [(crash, excuse) for crash in failures if (excuse := excuse_exit(crash, excuses, is_certain=False))]
-    crashes = [
-        _build_crash_failure(node_exit, fatal_patterns)
-        if policy.is_fatal(node_exit)
-        else CheckFailure(str(node_exit), "", crash_violation(node_exit))
-        for node_exit in failures
-        if all(node_exit is not crash for crash, _ in doubts)
-    ]
-    if crashes:
-        return msgspec.structs.replace(failed_check(crashes), detail=detail)
-    for crash, excuse in doubts:
-        return Check(Verdict.UNKNOWN, f"{_describe_exit(crash)}, but {excuse.reason}", detail)
+    failures_first = sorted(exits, key=lambda node_exit: not policy.is_failure(node_exit))
+    detail = _quote_logs(failures_first, fatal_patterns)
+
+    failures = []
+    doubts = []
+    for crash in filter(policy.is_failure, exits):
+        if excuse := excuse_exit(crash, excuses, is_certain=False):
+            doubts.append(f"{_describe_exit(crash)}, but {excuse.reason}")
+        elif policy.is_fatal(crash):
+            failures.append(_build_crash_failure(crash, fatal_patterns))
+        else:
+            failures.append(CheckFailure(str(crash), "", crash_violation(crash)))
+
+    if failures:
+        return msgspec.structs.replace(failed_check(failures), detail=detail)
+    if doubts:
+        return Check(Verdict.UNKNOWN, doubts[0], detail)
     if external := policy.find_external(exits):
         return Check(Verdict.UNKNOWN, str(external[0]), detail)
     if not exits:
@@ -92,9 +96,11 @@ def check_exits(
 
 def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> CheckFailure:
     """Return the failure for a crash signal or a panic. Log lines vary too much to be part of its signature."""
-    cause = _choose_cause(crash, patterns)
-    rule = format_crash_rule(str(crash.crash_signal))
-    if (panic := crash.ending.panic) is not None:
+    panic = crash.ending.panic
+    if panic is None:
+        cause = _choose_cause(crash, patterns)
+        rule = format_crash_rule(str(crash.crash_signal))
+    else:
         cause = panic.message
         exception = format_exception_suffix(panic.message) if panic.kind.endswith("exception") else ""
         rule = format_panic_rule(crash.ending.code, panic.kind) + exception
@@ -106,7 +112,7 @@ def _build_crash_failure(crash: Exit, patterns: Sequence[str]) -> CheckFailure:
 def _describe_exit(node_exit: Exit) -> str:
     """Return which process exited, how and when."""
     ending = node_exit.ending
-    who = node_exit.node if node_exit.ending.role is None else f"{node_exit.node} ({node_exit.ending.role})"
+    who = node_exit.node if ending.role is None else f"{node_exit.node} ({ending.role})"
     if node_exit.crash_signal is not None:
         how = f"crashed with {node_exit.crash_signal} (status {ending.code})"
     elif ending.panic is not None:
@@ -132,14 +138,26 @@ def _quote_logs(exits: Sequence[Exit], patterns: Sequence[str]) -> str:
     for node_exit in exits[:_MAX_QUOTED_EXITS]:
         if lines := node_exit.ending.last_lines:
             cause = _choose_cause(node_exit, patterns) or ""
-            index = next((index for index in reversed(range(len(lines))) if cause.startswith(lines[index][:100])), None)
-            start = max(len(lines) - _MAX_QUOTED_LINES, 0)
-            start = start if index is None else max(min(index - _LINES_BEFORE_CAUSE, start), 0)
-            end = start + _MAX_QUOTED_LINES
             text.append(f"{_describe_exit(node_exit)}; the end of its log:")
-            text += [f"    {short(cause, _MAX_LINE_LENGTH)}", "    ..."] if index is None else []
-            text += [f"    {short(line, _MAX_LINE_LENGTH)}" for line in lines[start:end]]
-            text += [f"    ... {len(lines) - end} more lines in results.json"] if end < len(lines) else []
+            text += [f"    {line}" for line in _quote_around(cause, lines)]
     if text and len(exits) > _MAX_QUOTED_EXITS:
         text.append(f"{len(exits) - _MAX_QUOTED_EXITS} more exits are listed in results.json")
     return "\n".join(text)
+
+
+def _quote_around(cause: str, lines: Sequence[str]) -> list[str]:
+    """Return the last of the lines, or earlier ones if the cause would otherwise be left out."""
+    quoted = []
+    start = len(lines) - _MAX_QUOTED_LINES
+    cause_indexes = [index for index, line in enumerate(lines) if cause.startswith(line[:_COMPARED_LENGTH])]
+    if cause_indexes:
+        start = min(start, cause_indexes[-1] - _LINES_BEFORE_CAUSE)
+    else:
+        quoted += [short(cause, _MAX_LINE_LENGTH), "..."]
+
+    start = max(start, 0)
+    end = start + _MAX_QUOTED_LINES
+    quoted += [short(line, _MAX_LINE_LENGTH) for line in lines[start:end]]
+    if end < len(lines):
+        quoted.append(f"... {len(lines) - end} more lines in results.json")
+    return quoted

@@ -28,8 +28,8 @@ MAX_REASON_LENGTH = 500
 _MAX_DETAIL_LINES = 200
 
 CUSTOM_FAILURES = Identity("the check listed its failures")
-"""The legacy identity of such a check. With that of its first failure, a baseline entry without a scope would accept
-all the others too.
+"""The legacy identity of a check that returned a list of failures. If this were the identity of the first failure, a
+baseline entry without a scope would accept all the other failures too.
 """
 
 
@@ -173,7 +173,9 @@ def convert_failures(failures: Sequence[Failure], prefix: str = "") -> tuple[lis
     converted = []
     for first, *others in list(by_rule.values())[:MAX_CUSTOM_RULES]:
         summary, _, evidence = str(first).partition("\n")
-        reason = prefix + short(summary, MAX_REASON_LENGTH) + (f" (and {len(others)} more)" if others else "")
+        reason = prefix + short(summary, MAX_REASON_LENGTH)
+        if others:
+            reason += f" (and {len(others)} more)"
         converted.append(CheckFailure(reason, bound_detail(evidence), DescribedViolation(first.rule)))
     return converted, len(by_rule) <= MAX_CUSTOM_RULES
 

@@ -35,35 +35,50 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
     active. It is unknown if the cluster cannot be blamed, for example because the run was aborted or a fault was not
     healed.
     """
+    if obstacle := _explain_untested(test, observations, events):
+        return Check(Verdict.UNKNOWN, obstacle)
+
+    doubts = [excuse for excuse in observations.excuses if not excuse.is_certain]
+    excused = []
+    for time_ns, failure in _list_failures(test, observations, events):
+        active = [doubt for doubt in doubts if doubt.overlaps(time_ns, time_ns)]
+        excuse = use_excuse(active, RECOVERY)
+        if excuse is None:
+            return failure
+        excused.append(Check(Verdict.UNKNOWN, f"recovery was not tested: {excuse.reason}", failure.reason))
+    if excused:
+        return excused[0]
+    if observations.unserved is None:
+        return Check(Verdict.UNKNOWN, "the run ended before its final phase")
+
+    reason = f"the healed cluster served every {WORKLOADS.find(test.workload).unit}"
+    for node in observations.absent:
+        own = [excuse for excuse in observations.excuses if excuse.node == node and excuse.is_certain]
+        if latest := use_excuse(reversed(own), RECOVERY):
+            reason += f", without {node} ({latest.reason})"
+    return Check(Verdict.VALID, reason)
+
+
+def _explain_untested(test: Test, observations: RunObservations, events: Sequence[Event]) -> str | None:
+    """Return why the run says nothing about the cluster's recovery, or None if recovery was tested."""
     if observations.failure is not None:
-        return Check(Verdict.UNKNOWN, f"the run was aborted: {observations.failure}")
+        return f"the run was aborted: {observations.failure}"
     for fault in recorded_faults(events):
         if fault.undo_error is not None:
-            return Check(Verdict.UNKNOWN, f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}")
+            return f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}"
     if observations.interference is not None:
-        return Check(Verdict.UNKNOWN, f"recovery was not tested: {observations.interference}")
-    has_served = observations.is_first_start or has_served_before_faults(events)
-    if (observations.unrecovered or observations.unserved) and not has_served:
+        return f"recovery was not tested: {observations.interference}"
+    if not observations.unrecovered and not observations.unserved:
+        return None
+
+    # What did not work before the faults has not failed to recover from them.
+    if not observations.is_first_start and not has_served_before_faults(events):
         problem = observations.unrecovered or f"{len(observations.unserved or ())} keys were not served"
-        return Check(Verdict.UNKNOWN, _describe_never_served(test, problem, events))
-    if observations.unserved and not observations.unrecovered and (failed := find_never_answered(events)):
+        return _describe_never_served(test, problem, events)
+    if not observations.unrecovered and (failed := find_never_answered(events)):
         last_error = describe_last_error(failed.error, test.operation_timeout_s)
-        return Check(Verdict.UNKNOWN, f"no {failed.f} succeeded, not even before any fault; {last_error}")
-    excused = None
-    for time_ns, check in _list_failures(test, observations, events):
-        doubts = (
-            excuse for excuse in observations.excuses if not excuse.is_certain and excuse.overlaps(time_ns, time_ns)
-        )
-        if (excuse := use_excuse(doubts, RECOVERY)) is None:
-            return check
-        excused = excused or Check(Verdict.UNKNOWN, f"recovery was not tested: {excuse.reason}", check.reason)
-    if excused or observations.unserved is None:
-        return excused or Check(Verdict.UNKNOWN, "the run ended before its final phase")
-    without = ""
-    for node in observations.absent:
-        own = (excuse for excuse in reversed(observations.excuses) if excuse.node == node and excuse.is_certain)
-        without += f", without {node} ({excuse.reason})" if (excuse := use_excuse(own, RECOVERY)) else ""
-    return Check(Verdict.VALID, f"the healed cluster served every {WORKLOADS.find(test.workload).unit}{without}")
+        return f"no {failed.f} succeeded, not even before any fault; {last_error}"
+    return None
 
 
 def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> Iterator[tuple[int, Check]]:
@@ -82,9 +97,10 @@ def _list_failures(test: Test, observations: RunObservations, events: Sequence[E
         violation = unserved_violation(observations.unserved, limit_s, last_event)
         detail = _describe_absent(observations.absent) or _describe_final_timeouts(test, events)
         yield observations.final_end_ns, _build_liveness_check(violation, detail=detail)
-    elif (stall_limit_s := observations.stall_limit_s) is not None and not keys:
+    elif observations.stall_limit_s is not None and not observations.unserved_under_lasting_faults:
         # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
-        stall_limit_s += max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
+        extra_timeout_s = max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
+        stall_limit_s = observations.stall_limit_s + extra_timeout_s
         if stall := find_first_stall(events, WORKLOADS.find(test.workload).reads, stall_limit_s):
             yield stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s))
 

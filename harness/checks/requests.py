@@ -31,7 +31,13 @@ from splitbrain.harness.nemesis.substitution import describe_substitutions
 
 
 class Requests:
-    """The requests of a finished run in `rows`, the `check` of them, and the `profile` that it really ran."""
+    """What was asked of a finished run, and what became of it.
+
+    - `rows` has a request for each fault, profile and layer, and `check` is the check `nemesis`.
+    - `faults` are the injected faults that need evidence.
+    - `skipped` maps the faults and profiles that were not possible to the reasons.
+    - `profile` is the profile that the run really had.
+    """
 
     def __init__(
         self, test: Test, observations: RunObservations, faults: Sequence[FaultRow], events: Sequence[Event]
@@ -39,69 +45,106 @@ class Requests:
         self._test = test
         self._observations = observations
         self._events = events
-        # A fault that the user has named needs evidence, whatever the program does.
-        unused = {name: reason for name, reason in observations.unused.items() if not test.names_fault(name)}
-        self.faults = [row for row in faults if row.fault not in unused or row.proved or row.trouble or row.lost]
+
+        self.faults = [row for row in faults if not self._had_nothing_to_affect(row)]
         dropped = {row.fault for row in faults} - {row.fault for row in self.faults}
-        self._unused = {name: reason for name, reason in unused.items() if name in dropped}
-        self.skipped = {**observations.skipped, **self._unused}
+        self._unused = {name: reason for name, reason in observations.unused.items() if name in dropped}
+        """The types of fault of which no injection had anything to affect, with the reasons."""
         self._counted = [
             fault
             for fault, row in zip(recorded_faults(events), faults, strict=True)
             if row.proved and not row.unanswered
         ]
+        """The faults that have tested something: they have evidence, and clients were answered around them."""
+        self.skipped = {**observations.skipped, **self._unused}
         self.profile = test.profile
-        rows = [*self._list_faults(), *self._list_profiles(), *self._list_layers()]
+
+        rows = list(self._list_faults())
+        if test.explore and test.profile is not None:
+            own = self._describe_profile(test.profile)
+            self.profile = self._find_real_profile(own)
+            if own.skipped:
+                self.skipped[f"{PROFILE} {own.name}"] = own.skipped
+            rows += self._list_profiles(own)
+        rows += self._list_layers()
+
         self.check = self._check(rows)
-        self.rows = [row if row.count or row.skipped else replace(row, skipped=self.check.reason) for row in rows]
+        self.rows = [replace(row, skipped=self.check.reason) if _is_unexplained(row) else row for row in rows]
+
+    def _had_nothing_to_affect(self, row: FaultRow) -> bool:
+        """Return whether the fault lacks evidence only because the nodes never use what it acts on."""
+        if row.fault not in self._observations.unused or row.proved or row.trouble or row.lost:
+            return False
+        # A fault that the user has named needs evidence, whatever the program does.
+        return not self._test.names_fault(row.fault)
+
+    # -- the check
 
     def _check(self, rows: Sequence[Request]) -> Check:
         test = self._test
-        faults = self.faults
-        names = [*{spec.name: None for spec in test.nemesis if not is_skipped(spec.name, self.skipped)}]
-        if test.profile and test.has_rounds and (faults or self._unused):  # episodes use only some of the faults
-            names = [*{row.fault: None for row in faults}]
         if unfinished := [substitution for substitution in self._observations.substitutions if substitution.problem]:
-            return Check(Verdict.UNKNOWN, f"inconclusive: {describe_substitutions(unfinished)}")
-        if (missed := describe_missed_point(test, faults)) is not None:
-            return Check(Verdict.UNKNOWN, f"inconclusive: {missed}")
-        if test.nemesis and not names and not self._unused:
-            return Check(Verdict.UNKNOWN, "inconclusive: every fault that was requested had to be skipped")
+            return _inconclusive(describe_substitutions(unfinished))
+        if missed := describe_missed_point(test, self.faults):
+            return _inconclusive(missed)
+        expected = self._list_expected_faults()
+        if test.nemesis and not expected and not self._unused:
+            return _inconclusive("every fault that was requested had to be skipped")
+
         named = {spec.name for spec in test.nemesis if spec.named}
         patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
-        check = check_nemesis(names, faults, named, patterns, self._events)
-        for row in rows if check.verdict is Verdict.VALID else ():
-            is_own_profile = (row.kind, row.name) == (PROFILE, test.profile)
-            if not row.count and (not row.skipped or (is_own_profile and row.is_required)):
-                what = (
-                    f"no {row.name} took effect" if row.kind == FAULT else f"the {row.kind} {row.name} was not tested"
-                )
-                return Check(Verdict.UNKNOWN, f"inconclusive: {what}{row.skipped and f': {row.skipped}'}")
-        return replace(check, reason="no fault could affect the nodes") if self._unused and not names else check
+        check = check_nemesis(expected, self.faults, named, patterns, self._events)
+        unmet = [row for row in rows if self._is_unmet(row)]
+        if check.verdict is Verdict.VALID and unmet:
+            return _inconclusive(_describe_unmet(unmet[0]))
+        if self._unused and not expected:
+            return replace(check, reason="no fault could affect the nodes")
+        return check
+
+    def _list_expected_faults(self) -> list[str]:
+        """Return the types of fault that must have taken place, each once."""
+        test = self._test
+        has_episodes = test.profile and test.has_rounds
+        if has_episodes and (self.faults or self._unused):  # episodes use only some of the faults
+            names = [row.fault for row in self.faults]
+        else:
+            names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, self.skipped)]
+        return list(dict.fromkeys(names))
+
+    def _is_unmet(self, request: Request) -> bool:
+        """Return whether the request makes the run inconclusive. No reason excuses the seed's own, required profile."""
+        is_own_profile = request.kind == PROFILE and request.name == self._test.profile
+        if is_own_profile and request.is_required:
+            return not request.count
+        return _is_unexplained(request)
 
     # -- faults
 
     def _list_faults(self) -> Iterator[Request]:
         """Yield the items of `--nemesis`, and then the faults and kinds that were left out."""
-        test = self._test
         specs = self._test.as_requested.nemesis
         for spec in specs:
             # Other faults of the same type do not stand in for one with options.
-            given = spec.given if test.explore or spec in list_alternatives(specs) else {}
-            count = sum(fault.name == spec.name and given.items() <= fault.asked.items() for fault in self._counted)
-            request = Request(FAULT, format_fault(spec.name, given), self._is_required(spec), count)
-            if count:
-                yield replace(request, evidence=fault_type(spec.name).about.proof)
+            must_match_options = self._test.explore or spec in list_alternatives(specs)
+            options = spec.given if must_match_options else {}
+            same_type = [fault for fault in self._counted if fault.name == spec.name]
+            matching = [fault for fault in same_type if options.items() <= fault.asked.items()]
+            request = Request(FAULT, format_fault(spec.name, options), self._is_required(spec))
+            if matching:
+                yield replace(request, count=len(matching), evidence=fault_type(spec.name).about.proof)
             else:
                 yield replace(request, skipped=self._explain_absence(spec))
+
+        listed = {spec.name for spec in specs}
         for name, reason in self.skipped.items():
-            if not name.startswith(f"{PROFILE} ") and all(spec.name != name for spec in specs):
+            is_profile = name.startswith(f"{PROFILE} ")
+            if not is_profile and name not in listed:
                 yield Request(FAULT, name, skipped=reason)
 
     def _explain_absence(self, spec: NemesisSpec) -> str:
         """Return why the run did not have to inject the fault; an empty string if it had to."""
         test = self._test
         if is_skipped(spec.name, self.skipped):
+            # The key is the name of the fault or of one of its kinds, such as `disk:lose`.
             return next(reason for name, reason in self.skipped.items() if name.partition(":")[0] == spec.name)
         if test.profile and (test.has_rounds or all(own.name != spec.name for own in test.nemesis)):
             return f"the profile {test.profile} did not inject it"
@@ -119,37 +162,48 @@ class Requests:
             return False
         lacking = missing_capabilities(test.system_class, test.clock, list_layers(test))
         offered = self._observations.offered or ENVIRONMENTS[test.environment].capabilities
-        return not (offered - lacking).isdisjoint(fault.capabilities().values())
+        usable = offered - lacking
+        return any(capability in usable for capability in fault.capabilities().values())
 
     # -- profiles and layers
 
-    def _list_profiles(self) -> Iterator[Request]:
-        """Yield the requested profiles. If random faults replaced the seed's own, the run was one of `mix`."""
-        test = self._test
-        if not test.explore or test.profile is None:
-            return
-        own = self._describe_profile(test.profile)
-        named = test.explore.profiles
-        situation = find_situation(test)
-        happened = {own.name: own}
-        if not own.count:
-            is_replaced = f"{PROFILE} {own.name}" in self.skipped
-            self.profile = None if not self._counted else profiles.MIX if is_replaced else own.name
-            self.skipped |= {f"{PROFILE} {own.name}": own.skipped} if own.skipped else {}
-            if self.profile == profiles.MIX and profiles.MIX not in named:  # it lacks faults that a named one must have
-                happened[profiles.MIX] = Request(PROFILE, profiles.MIX, False, 1, f"random faults, not {own.name}")
+    def _find_real_profile(self, own: Request) -> str | None:
+        """Return the profile that the run really had, given what became of the seed's own profile."""
+        if own.count:
+            return own.name
+        if not self._counted:
+            return None
+        was_replaced_by_random_faults = f"{PROFILE} {own.name}" in self._observations.skipped
+        return profiles.MIX if was_replaced_by_random_faults else own.name
+
+    def _list_profiles(self, own: Request) -> Iterator[Request]:
+        """Yield the seed's own profile, and the other profiles that were requested or stood in for it."""
+        explore = self._test.explore
+        assert explore
+        named = explore.profiles
+
+        attempted = {own.name: own}
+        is_replaced_by_mix = not own.count and self.profile == profiles.MIX
+        # Such a stand-in lacks faults that `mix` must have if the user names it.
+        if is_replaced_by_mix and profiles.MIX not in named:
+            attempted[profiles.MIX] = Request(PROFILE, profiles.MIX, count=1, evidence=f"random faults, not {own.name}")
         if own.name in profiles.POINT_PROFILES and profiles.POINTS in named:
-            happened[profiles.POINTS] = replace(own, name=profiles.POINTS)
-        for name in dict.fromkeys([*profiles.list_requested(test.explore), *named, *happened]):
-            reason = profiles.find_obstacle(name, situation) or f"this seed has the profile {own.name}"
-            yield replace(happened.get(name, Request(PROFILE, name, skipped=reason)), is_required=name in named)
+            attempted[profiles.POINTS] = replace(own, name=profiles.POINTS)
+
+        situation = find_situation(self._test)
+        for name in dict.fromkeys([*profiles.list_requested(explore), *named, *attempted]):
+            if name in attempted:
+                request = attempted[name]
+            else:
+                reason = profiles.find_obstacle(name, situation) or f"this seed has the profile {own.name}"
+                request = Request(PROFILE, name, skipped=reason)
+            yield replace(request, is_required=name in named)
 
     def _describe_profile(self, name: str) -> Request:
         """Return what shows that the seed's profile was tested, or why it was not."""
-        observations = self._observations
         skipped = self.skipped.get(f"{PROFILE} {name}", "")
         if name in profiles.POINT_PROFILES:
-            count = observations.hits
+            count = self._observations.hits
             unit = "crashes at points"
             skipped = skipped or "no episode reached a point"
         elif name == profiles.LOAD:
@@ -159,7 +213,10 @@ class Requests:
             count = 0 if skipped else len(self._counted)
             unit = "faults with evidence"
             skipped = skipped or "; ".join(self._unused.values())
-        return Request(PROFILE, name, False, 1, f"{count} {unit}") if count else Request(PROFILE, name, skipped=skipped)
+
+        if not count:
+            return Request(PROFILE, name, skipped=skipped)
+        return Request(PROFILE, name, count=1, evidence=f"{count} {unit}")
 
     def _list_layers(self) -> Iterator[Request]:
         observations = self._observations
@@ -170,8 +227,27 @@ class Requests:
                 yield Request(LAYER, name, count=1, evidence="every node had it, and none reported a problem")
 
 
+def _is_unexplained(request: Request) -> bool:
+    """Return whether the request has neither happened nor been skipped for a known reason."""
+    return not request.count and not request.skipped
+
+
+def _describe_unmet(request: Request) -> str:
+    if request.kind == FAULT:
+        problem = f"no {request.name} took effect"
+    else:
+        problem = f"the {request.kind} {request.name} was not tested"
+    return f"{problem}: {request.skipped}" if request.skipped else problem
+
+
+def _inconclusive(problem: str) -> Check:
+    return Check(Verdict.UNKNOWN, f"inconclusive: {problem}")
+
+
 def list_layers(test: Test) -> list[str]:
     """Return the layers that the test's faults need and its environment has, even if this machine lacks them."""
     system = test.system_class
     layers = select_layers(system, test.clock, test.nemesis)
-    return sorted(layers) if layers and not ENVIRONMENTS[test.environment].why_no_layers(system.service) else []
+    if not layers or ENVIRONMENTS[test.environment].why_no_layers(system.service):
+        return []
+    return sorted(layers)
