@@ -90,8 +90,21 @@ def export_command(
         return
     assert pytest is not None
     artefact = read_artefact(path)
+    _export_test(artefact, path, pytest, choose_system(system, compose), workload, live, hosts, settings)
+
+
+def _export_test(
+    artefact: Artefact,
+    path: Path,
+    target: Path,
+    system: str | None,
+    workload: str | None,
+    live: bool,
+    hosts: str | None,
+    settings: dict[str, Any],
+) -> None:
+    """Write a test that repeats the simulation, starts the system, or only checks the history. Raises `UsageError`."""
     hints = []
-    system = choose_system(system, compose)
     recorded = validate_test(artefact.definition)
     if hosts is not None and (recorded.environment == SimEnvironment.name or not live):
         raise UsageError("--hosts: only with --live, for a run on ssh or attach; leave it out")
@@ -100,12 +113,12 @@ def export_command(
         # since its code was not imported. The profile of `explore` depends on the adapter.
         system = system or (None if artefact.versions or recorded.explore else recorded.system)
         artefact = msgspec.structs.replace(artefact, definition=with_code(recorded, system, workload))
-        text = render_simulated_test(_make_repeatable(artefact), pytest.parent)
+        text = render_simulated_test(_make_repeatable(artefact), target.parent)
     elif live:
-        confirmed = with_sensitive_settings(
-            with_hosts(with_code(recorded, system, workload), None, hosts), None, settings
-        )
-        text = render_live_test(_build_live_test(artefact, confirmed, path), artefact.failure, pytest.parent)
+        confirmed = with_code(recorded, system, workload)
+        confirmed = with_hosts(confirmed, None, hosts)
+        confirmed = with_sensitive_settings(confirmed, None, settings)
+        text = render_live_test(_build_live_test(artefact, confirmed, path), artefact.failure, target.parent)
     else:
         artefact = msgspec.structs.replace(
             artefact, definition=with_code(recorded, system or recorded.system, workload)
@@ -113,7 +126,7 @@ def export_command(
         is_trusted = system is not None or not SYSTEMS.is_user_code(recorded.system)
         text = _render_history_test(artefact, path if path.is_dir() else path.parent, is_trusted)
         hints = [f"this test only checks the recorded operations; {_LIVE_HINT}"]
-    Terminal().lines([*hints, write_test(pytest, text)])
+    Terminal().lines([*hints, write_test(target, text)])
 
 
 def _export_bug_report(path: Path, directory: Path, system: str | None, workload: str | None) -> None:
@@ -133,8 +146,10 @@ def _export_bug_report(path: Path, directory: Path, system: str | None, workload
         if os.path.lexists(directory) and any(directory.iterdir()):
             raise UsageError(f"--bug-report {directory}: it is not empty; name a new directory")
         with TemporaryDirectory(prefix=".bug-report-", dir=directory.parent) as scratch:
-            (draft := Path(scratch, "report").resolve()).mkdir()
-            (report := BugReport(run, test, draft)).write()
+            draft = Path(scratch, "report").resolve()
+            draft.mkdir()
+            report = BugReport(run, test, draft)
+            report.write()
             directory.mkdir(exist_ok=True)
             for entry in draft.iterdir():
                 shutil.move(entry, directory)
@@ -204,7 +219,8 @@ def _create_workload(test: Test, run: Path, is_trusted: bool) -> Workload:
     if is_trusted:
         return test.new_workload()
     workload = WORKLOADS.find(test.workload)()
-    workload.consistency, workload.isolation = test.consistency or None, read_isolation_level(run)
+    workload.consistency = test.consistency or None
+    workload.isolation = read_isolation_level(run)
     return workload
 
 

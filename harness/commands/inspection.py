@@ -93,9 +93,12 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
 
 
 def _parse_time_ns(text: str) -> int:
+    """Parse a time such as `5890.662ms`. A number without a unit, such as `5.89`, is in seconds."""
     if (match := re.fullmatch(r"([0-9]{1,18}(?:\.[0-9]+)?)(s|ms|us|ns|)", text)) is None:
         raise UsageError(f"--at {short(text)}: must be a time of the history, such as 5.89 or 5890.662ms")
-    return int(Decimal(match[1]) * {"ms": 10**6, "us": 10**3, "ns": 1}.get(match[2], 10**9))
+    number, unit = match.groups()
+    unit_ns = {"": 10**9, "s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}[unit]
+    return int(Decimal(number) * unit_ns)
 
 
 def _read_end_ns(history: Path) -> int | None:

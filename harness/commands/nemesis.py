@@ -49,8 +49,10 @@ class _FaultListing(msgspec.Struct):
 
 
 def _format_table_row(row: _FaultListing) -> tuple[Cell, ...]:
-    options = (*row.choices, *([" ".join(row.parameters)] if row.parameters else []))
-    return (row.fault, row.does, options, ", ".join(row.environments), row.needs, row.proof)
+    options = list(row.choices)
+    if row.parameters:
+        options.append(" ".join(row.parameters))
+    return (row.fault, row.does, tuple(options), ", ".join(row.environments), row.needs, row.proof)
 
 
 def _describe_fault(fault: type[Fault]) -> _FaultListing:

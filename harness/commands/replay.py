@@ -203,7 +203,11 @@ class Replay:
 
     @cached_property
     def _recorded_results(self) -> SavedResults | None:
-        return (find_run(self.recorded, self.artefact) or (None, None))[1]
+        found = find_run(self.recorded, self.artefact)
+        if found is None:
+            return None
+        _, results = found
+        return results
 
     @property
     def causes(self) -> list[str]:
@@ -315,7 +319,9 @@ class Replay:
         counts = Counter[Signature]()
         names_any = len(self.runs) == 1 and is_exact_replay(self.artefact, self.environment)
         for results in self.outcomes:
-            named = (recorded and find_recurrence(recorded, results)) or (names_any and first_signature(results))
+            named = find_recurrence(recorded, results) if recorded else None
+            if named is None and names_any:
+                named = first_signature(results)
             counts.update(
                 failure for failure in list_failures(results) if not named or failure.checker != named.checker
             )

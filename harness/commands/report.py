@@ -61,20 +61,17 @@ def report_command(
     """
     from splitbrain.harness.report.page.content import find_history_file
 
-    if png and svg:
-        raise UsageError("--png, --svg: use only one of them")
-    if (open_page or png or svg or flags.as_json) and output == STDOUT:
-        raise UsageError(
-            f"--{'png' if png else 'svg' if svg else 'open' if open_page else 'json'}: needs a file; omit --output -"
-        )
-    suffix = ".png" if png else ".svg" if svg else ".html"
+    suffix = _choose_suffix(png, svg)
+    file_flags = {"--png": png, "--svg": svg, "--open": open_page, "--json": flags.as_json}
+    for flag, is_given in file_flags.items():
+        if is_given and output == STDOUT:
+            raise UsageError(f"{flag}: needs a file; omit --output -")
     path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
     try:
         options = add_workload(parse_flags(flags), workload, system)
     except ModelError as error:
         raise UsageError(str(error)) from error
-    option = next((join(words) for words in flags.list_given() if words[0] not in ("--json", "--invariants")), None)
-    option = "--workload" if workload else option
+    option = _find_history_option(flags, workload)
     if option and path is None:
         raise UsageError(f"{subject}: no such file, and {option} is only for a history file")
     if option and path is not None and find_history_file(path) is None:
@@ -92,6 +89,24 @@ def report_command(
         Terminal().lines([str(target)])
     if open_page:
         webbrowser.open(target.resolve().as_uri())
+
+
+def _choose_suffix(png: bool, svg: bool) -> str:
+    if png and svg:
+        raise UsageError("--png, --svg: use only one of them")
+    if png:
+        return ".png"
+    return ".svg" if svg else ".html"
+
+
+def _find_history_option(flags: CheckFlags, workload: str | None) -> str | None:
+    """Return a given option that applies only to a history file, if there is one."""
+    if workload:
+        return "--workload"
+    for words in flags.list_given():
+        if words[0] not in ("--json", "--invariants"):
+            return join(words)
+    return None
 
 
 def _write_run(
@@ -154,7 +169,8 @@ def _check_file(path: Path, flags: CheckFlags, options: CheckOptions) -> tuple[R
     if flags.graph and described.picture:
         write_page(flags.graph, described.picture)
     arguments = [word for words in flags.list_given() for word in words if words != ["--json"]]
-    arguments += ["--workload", options.workload] if options.workload else []
+    if options.workload:
+        arguments += ["--workload", options.workload]
     report = build_file_report(path, loaded.history, outcome, arguments)
     content = report.content
     notes = [

@@ -26,17 +26,22 @@ import msgspec
 from splitbrain.harness.agent.measurements import CRASH_SIGNALS
 
 _QUOTED_OR_BRACKETED = r"\([^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}|(?<!\w)b?'[^']*'|\"[^\"]*\"|`[^`]*`|\bkey \S+"
+"""Matches innermost brackets such as `(1, 2)` or `[a]`, quotations such as `b'a'` or `"a"`, and `key stock`."""
 _MAX_MESSAGE_LENGTH = 2000
 _PREFIX_LENGTH = 50
 _MAX_WORDS = 20
 
 _VARIABLE_PARTS = r"\([^()]*\)|'[^']*'|\"[^\"]*\"|\b[a-z]*\d[\w.]*\b|\bkey \S+"
+"""Matches `(2 of 5)`, `'stock'`, `n3`, `1.5` and `key stock`, for example."""
 _ROW = (
     r"^  (?P<mark>[> ]) +-?[\d.]+ \.\. +(?:-?[\d.]+|open)  \S+: (?P<f>\S+)"
     r"(?: \[(?P<key>[^\]]*)\])?(?: (?P<argument>.*?))?"
     r" -> (?P<outcome>.*?)(?: @(?P<version>\d+))?$"
 )
-"""A row of a printed counterexample. If the operation has no key, a list argument matches as the key."""
+"""A row of a printed counterexample. If the operation has no key, a list argument matches as the key.
+
+For example: `  > 1.20 .. 1.35  3: write [x] 5 -> ok @7`.
+"""
 
 
 class Signature(msgspec.Struct, frozen=True, order=True):

@@ -14,8 +14,10 @@ from splitbrain.harness.stored_runs.artefact import first_signature
 
 _CONFIDENCE = 0.95
 
-GOOD, BAD, CANNOT_TELL = 0, 1, 125
-"""The exit codes that `git bisect run` understands."""
+# The exit codes that `git bisect run` understands.
+GOOD = 0
+BAD = 1
+CANNOT_TELL = 125
 
 
 # -- how often ---------------------------------------------------------------------------------------------------------

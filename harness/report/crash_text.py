@@ -13,10 +13,12 @@ from splitbrain.harness.timeline.crash_choice import list_causes
 def describe_crash(crash: Crash, results: SavedResults) -> str:
     """Return which node it was, when, and what had happened to it."""
     causes = [f"{row.fault}: {row.resolved} ({describe_evidence(row)})" for row in list_causes(crash, results)]
-    causes += ["it had exited by itself"] if crash.has_exited else []
-    return short(
-        f"{crash.node} as it was at {crash.time:.3f} s" + (f", after {'; '.join(causes)}" if causes else ""), 1000
-    )
+    if crash.has_exited:
+        causes.append("it had exited by itself")
+    text = f"{crash.node} as it was at {crash.time:.3f} s"
+    if causes:
+        text += f", after {'; '.join(causes)}"
+    return short(text, 1000)
 
 
 def describe_limits(crash: Crash) -> list[str]:
@@ -37,12 +39,12 @@ def format_operation(operation: FileOperation) -> str:
 
 def format_operations(crash: Crash) -> list[tuple[str, bool]]:
     """Return a line for each file operation and for the start of the process, and whether something went wrong."""
-    operations = (crash.operations or ())[-MAX_OPERATIONS:]
+    if not crash.operations:
+        return []
+    operations = crash.operations[-MAX_OPERATIONS:]
     lines = [(format_operation(each), each.outcome != DURABLE) for each in operations]
     if earlier := sum(each.time < crash.began for each in operations):
         lines.insert(earlier, (f"{crash.began:9.4f} s  --- the process starts ---", False))
-    return (
-        [*lines, (f"{'':11}  --- the process {'exits' if crash.has_exited else 'is ended'} ---", False)]
-        if lines
-        else []
-    )
+    ending = "exits" if crash.has_exited else "is ended"
+    lines.append((f"{'':11}  --- the process {ending} ---", False))
+    return lines

@@ -124,7 +124,8 @@ class Loss(Struct, frozen=True):
         files = len(self.files) + self.more_files
         names = len(self.names) + self.more_names
         parts = [f"{_count(self.bytes, 'byte')} in {_count(files, 'file')}"] if self.bytes or files else []
-        parts += [_count(names, "directory operation")] if names else []
+        if names:
+            parts.append(_count(names, "directory operation"))
         return " and ".join(parts) or "nothing"
 
     def list_items(self, limit: int) -> list[LostItem]:

@@ -23,8 +23,11 @@ _LINE_STYLES = ("-", "--", ":")
 _LINE_COLOUR = "#1c2733"
 _COUNTEREXAMPLE_COLOUR = "#c22f2f"
 _TITLE_COLUMNS = 120
-MAX_TITLE_LENGTH, MAX_OPERATION_LENGTH, MAX_PROCESS_LENGTH = 480, 80, 32
-"""In characters. Longer texts would leave no room for the charts."""
+
+# In characters. Longer texts would leave no room for the charts.
+MAX_TITLE_LENGTH = 480
+MAX_OPERATION_LENGTH = 80
+MAX_PROCESS_LENGTH = 32
 
 
 def save_image(data: PageData, title: str, path: Path) -> None:

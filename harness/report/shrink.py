@@ -27,17 +27,18 @@ def render_shrink_summary(summary: Summary) -> list[str]:
     notes = [f"note           {note}" for note in summary.notes]
     if summary.after is None:
         return notes
-    recorded = summary.recorded_signature
-    return [
-        *map(str, summary.timeline),
-        f"failure        {summary.signature}",
-        *([f"recorded as    {recorded}"] if recorded != summary.signature else []),
-        *render_comparison(summary),
-        *(["minimal        no single fault can be left out"] if summary.minimal and summary.after.faults else []),
-        *_render_scenario(summary),
-        *notes,
-        f"to replay      {summary.command}",
-    ]
+
+    lines = [str(entry) for entry in summary.timeline]
+    lines.append(f"failure        {summary.signature}")
+    if summary.recorded_signature != summary.signature:
+        lines.append(f"recorded as    {summary.recorded_signature}")
+    lines += render_comparison(summary)
+    if summary.minimal and summary.after.faults:
+        lines.append("minimal        no single fault can be left out")
+    lines += _render_scenario(summary)
+    lines += notes
+    lines.append(f"to replay      {summary.command}")
+    return lines
 
 
 def render_comparison(summary: Summary) -> list[str]:
@@ -65,7 +66,7 @@ def render_comparison(summary: Summary) -> list[str]:
 
 
 def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'s' * (number != 1)}"
+    return f"1 {noun}" if number == 1 else f"{number} {noun}s"
 
 
 def _format(value: Setting) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from splitbrain.harness.stored_runs.run import SavedResults, read_test
 from splitbrain.harness.systems.program import describe_programs
 
 _MAX_FAULTS_SHOWN = 6
+_MAX_DETAIL_LINES = 20
 _MAX_DETAILS_SHOWN = 5
 _MAX_LOST_FILES_SHOWN = 4
 _MAX_SETTINGS_LENGTH = 500
@@ -33,13 +34,7 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
     The checks, the most frequent errors in its history, and the start of each check's details are included.
     """
     lines = [
-        f"run            {store / row.run}",
-        f"tested         {row.cell.tested}" + (f", version {row.system_version}" if row.system_version else ""),
-        *(f"program        {program}" for program in describe_programs(results.programs if results else {})),
-        f"cell           {row.cell}, seed {row.seed}",
-        *([f"drawn settings {drawn}"] if (drawn := read_drawn_settings(store, row)) else []),
-        f"began          {_format_timestamp(row.began)}, took {row.seconds:.1f} s, splitbrain {row.version or '?'}",
-        *([f"campaign       {row.campaign}"] if row.campaign else []),
+        *_render_identity(store, row, results),
         f"verdict        {row.verdict}: {row.reason}",
         *(f"signature      {signature}" for signature in row.failures if signature),
         *_render_checks(store / row.run, row, results),
@@ -48,10 +43,30 @@ def render_run_details(store: Path, row: Row, results: SavedResults | None) -> l
         *_render_statistics(row),
         *render_error_lines(store / row.run / HISTORY),
         f"kept           {_KEEPS_LABELS.get(row.keeps, row.keeps)}",
-        *([f"to run again   {row.command}"] if row.command else []),
     ]
-    details = [check.detail.splitlines()[:20] for check in results.checks.values() if check.detail] if results else []
-    return list(map(terminal, [*lines, *(line for detail in details[:_MAX_DETAILS_SHOWN] for line in detail)]))
+    if row.command:
+        lines.append(f"to run again   {row.command}")
+    if results is not None:
+        details = [check.detail for check in results.checks.values() if check.detail]
+        for detail in details[:_MAX_DETAILS_SHOWN]:
+            lines += detail.splitlines()[:_MAX_DETAIL_LINES]
+    return list(map(terminal, lines))
+
+
+def _render_identity(store: Path, row: Row, results: SavedResults | None) -> Iterator[str]:
+    """Yield the lines that say which run this is, and what it tested."""
+    yield f"run            {store / row.run}"
+    version = f", version {row.system_version}" if row.system_version else ""
+    yield f"tested         {row.cell.tested}{version}"
+    if results is not None:
+        for program in describe_programs(results.programs):
+            yield f"program        {program}"
+    yield f"cell           {row.cell}, seed {row.seed}"
+    if drawn := read_drawn_settings(store, row):
+        yield f"drawn settings {drawn}"
+    yield f"began          {_format_timestamp(row.began)}, took {row.seconds:.1f} s, splitbrain {row.version or '?'}"
+    if row.campaign:
+        yield f"campaign       {row.campaign}"
 
 
 def read_drawn_settings(store: Path, row: Row) -> str:
@@ -83,7 +98,8 @@ def _render_faults(row: Row, results: SavedResults | None) -> list[str]:
 
 
 def _render_coverage(row: Row, results: SavedResults | None) -> list[str]:
-    points, warnings = (results.points, results.warnings) if results else (sum_points([row]), row.warnings)
+    points = results.points if results else sum_points([row])
+    warnings = results.warnings if results else row.warnings
     excuses = describe_excuses(results.excuses if results else ())
     return format_lines([*excuses, *describe_coverage(row.profile, row.failovers, points, warnings)])
 

@@ -151,7 +151,10 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
         f"tested         {test.tested}, workload {test.workload}, {len(test.nodes)} {test.environment} nodes",
         *(f"{label:<14} {text}" for label, text in describe_subject(results, test) if label != "version"),
         *_render_counts(results),
-        *(_summarize_errors(results.errors) if results.verdict != Verdict.VALID else []),
+    ]
+    if results.verdict != Verdict.VALID:
+        lines += _summarize_errors(results.errors)
+    lines += [
         *check_lines(results.checks, results.reason, name_promise(test.workload, test.consistency or None, level)),
         *(f"also found     {reason}" for reason in further_failures),
         f"run directory  {run}",
@@ -172,11 +175,14 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
 
 def describe_subject(results: Results | SavedResults, test: Test | SavedTest) -> list[tuple[str, str]]:
     """Return the system's programs or else its version, and its settings, each with a label."""
-    programs = [("program", escape.short(program)) for program in describe_programs(results.programs)]
+    facts = [("program", escape.short(program)) for program in describe_programs(results.programs)]
     is_told = any(results.system_version == program.version for program in results.programs.values())
-    version = [("version", escape.short(results.system_version))] if results.system_version and not is_told else []
+    if results.system_version and not is_told:
+        facts.append(("version", escape.short(results.system_version)))
     settings = ", ".join(f"{name}={value}" for name, value in (results.settings or {}).items()) or test.tuning
-    return [*programs, *version, *([("settings", escape.short(settings, 1000))] if settings else [])]
+    if settings:
+        facts.append(("settings", escape.short(settings, 1000)))
+    return facts
 
 
 def _summarize_errors(errors: Sequence[ErrorShare]) -> list[str]:
@@ -232,8 +238,11 @@ def _render_rounds(rounds: Sequence[Round]) -> list[str]:
     nodes = rounds[-1].nodes
     problems = [played.problem for played in rounds if played.problem]
     roles = ", ".join(f"{role} {node}" for role, node in zip(list_single_roles(len(nodes)), nodes, strict=False))
-    lines = [f"rounds         {len(rounds)} in {measure_rounds(rounds):.1f} s" + (roles and f"; in the last: {roles}")]
-    return lines + ([f"incomplete     {len(problems)} of the rounds; {problems[-1]}"] if problems else [])
+    last_round = f"; in the last: {roles}" if roles else ""
+    lines = [f"rounds         {len(rounds)} in {measure_rounds(rounds):.1f} s{last_round}"]
+    if problems:
+        lines.append(f"incomplete     {len(problems)} of the rounds; {problems[-1]}")
+    return lines
 
 
 def _render_counts(results: Results) -> list[str]:
@@ -250,14 +259,16 @@ def _render_counts(results: Results) -> list[str]:
         None if results.points is msgspec.UNSET else results.points,
         results.warnings,
     )
-    return [
+    lines = [
         "operations     {total}: {ok} ok, {fail} fail, {info} info".format(**operations),
         f"faults         {faults}",
         *_render_rounds(results.rounds or ()),
         *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
-        *([] if results.leader_changes is None else [f"elections won  {results.leader_changes}"]),
-        *format_lines([*describe_excuses(results.excuses), *coverage]),
     ]
+    if results.leader_changes is not None:
+        lines.append(f"elections won  {results.leader_changes}")
+    lines += format_lines([*describe_excuses(results.excuses), *coverage])
+    return lines
 
 
 def render_error_lines(history: Path) -> list[str]:

@@ -12,6 +12,7 @@ _CONTROL = (
 """Characters that move the cursor, end a line, change the text direction, or have no UTF-8 encoding."""
 
 _MARKDOWN = r"([\\`*_{}\[\]<>|#~&]|(?<=:)/(?=/)|(?<=www)\.)"
+"""Markup such as `*`, and what would make a link: the first slash of `http://a`, and the dot of `www.a`."""
 _NOT_XML = "[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]"
 _PLAIN = r"[A-Za-z0-9 _.:,=%+/@()-]*"
 

@@ -39,12 +39,16 @@ Word = Annotated[str, msgspec.Meta(pattern=WORD)]
 Command = Annotated[
     str, msgspec.Meta(pattern=r"""\A(?:splitbrain (?:run|replay)(?: (?:[\w@%+=:,./-]|'[^'\n]*'|"'")+)*)?\Z""")
 ]
-"""A command that repeats a test. Users paste it into a shell, so it must be quoted as by `shlex.join`."""
+"""A command that repeats a test. Users paste it into a shell, so it must be quoted as by `shlex.join`.
+
+For example: `splitbrain run --system 'my store.py' --seed 7`.
+"""
 
 CodeName = Annotated[str, msgspec.Meta(pattern=r"\A[\w./@~][\w./:+@%=,~#() -]{0,299}\Z")]
 """The name of a system or a workload: a word, a file, or `package.module:Class`."""
 
 PART: Final = r"(?!\.{1,2}(?:/|\Z))[^/\x00]{1,255}"
+"""One component of a path, such as `night-1`, but not `.` or `..`."""
 RunPath = Annotated[str, msgspec.Meta(pattern=rf"\A{PART}/{PART}\Z")]
 """A run's directory relative to its store, such as `night-1/003-17`."""
 
@@ -194,6 +198,7 @@ def _read_size_limit() -> int:
 
 
 _STRING = rb'(?s)"(?:[^"\\]++|\\.)*+"?'
+"""A JSON string with any escapes, such as `"a [b"`. The closing quote may be missing."""
 _NON_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
 
 

@@ -22,9 +22,14 @@ from splitbrain.harness.safety.untrusted import BadRecord, Count
 Variable = tuple[str, str]
 """A name and a value."""
 
-_MIN_LENGTH, _MIN_SECRET_LENGTH, _MIN_WORD_LENGTH, _MAX_LENGTH = 8, 4, 12, 10_000
-"""Short values, such as `1` or `debug`, occur by chance, and to replace them would garble a report."""
+# Short values, such as `1` or `debug`, occur by chance, and to replace them would garble a report.
+_MIN_LENGTH = 8
+_MIN_SECRET_LENGTH = 4
+_MIN_WORD_LENGTH = 12
+
+_MAX_LENGTH = 10_000
 _SECRET_NAME = r"(?i)pass|pw|secret|token|key|auth|cred|pin"
+"""Found in names such as `DB_PASSWORD` and `apiKey`."""
 
 
 class Occurrence(msgspec.Struct, frozen=True):
@@ -48,15 +53,33 @@ def select_from_shell(variables: Mapping[str, str]) -> list[Variable]:
 
 def _list_spellings(variables: Iterable[Variable]) -> dict[str, str]:
     """Return the name for each way in which a program may print a value, or a line of it."""
-    return {
-        spelling: name
-        for name, value in variables
-        if re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) and value.lower() not in ("true", "false")
-        for part in (value, *value.splitlines())
-        if len(part) >= (_MIN_SECRET_LENGTH if is_secret(name) else _MIN_LENGTH)
-        for escaped in (json.dumps(part), json.dumps(part, ensure_ascii=False), repr(part))
-        for spelling in (part, escaped[1:-1], quote(part, safe="", errors="replace"))
-    }
+    names = {}
+    for name, value in variables:
+        if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) or value.lower() in ("true", "false"):
+            continue
+        min_length = _MIN_SECRET_LENGTH if is_secret(name) else _MIN_LENGTH
+        for part in (value, *value.splitlines()):
+            if len(part) >= min_length:
+                names.update(dict.fromkeys(_spell(part), name))
+    return names
+
+
+def _spell(text: str) -> list[str]:
+    """Return the text as it is, and as it appears inside JSON strings, URLs and Python strings."""
+    return [
+        text,
+        json.dumps(text)[1:-1],
+        quote(text, safe="", errors="replace"),
+        json.dumps(text, ensure_ascii=False)[1:-1],
+        repr(text)[1:-1],
+    ]
+
+
+def _build_pattern(value: str) -> str:
+    """Return a pattern for the value. A short value must stand alone: `4711` is in `pin=4711`, but not in `47110`."""
+    if len(value) >= _MIN_LENGTH:
+        return re.escape(value)
+    return rf"(?<![^\W_]){re.escape(value)}(?![^\W_])"
 
 
 def find_occurrences(run: Path, logs: Iterable[Path], variables: Iterable[Variable]) -> Iterator[Occurrence]:
@@ -85,25 +108,34 @@ class Variables:
         self.used: set[str] = set()
         self._names = _list_spellings(variables)
         values = sorted(self._names, key=len, reverse=True)
-        whole = (re.escape(v) if len(v) >= _MIN_LENGTH else rf"(?<![^\W_]){re.escape(v)}(?![^\W_])" for v in values)
-        self._pattern = re.compile("|".join([*whole, "(?!)"]))
+        never = "(?!)"  # without any value, an empty pattern would match everywhere
+        self._pattern = re.compile("|".join([*map(_build_pattern, values), never]))
 
     def replace(self, text: str, name_format: str, escape: Callable[[str], str] = str) -> str:
         """Return the text with each value's name in that format. `escape` is applied to what is between them."""
         parts = []
         position = 0
         for match in self._pattern.finditer(text):
-            self.used.add(name := self._names[match[0]])
-            before = text[position : match.start()]
+            name = self._names[match[0]]
+            self.used.add(name)
+            if before := text[position : match.start()]:
+                parts.append(escape(before))
+            parts.append(name_format.format(name))
             position = match.end()
-            parts += [before and escape(before), name_format.format(name)]
-        return "".join(parts) + (escape(text[position:]) if position < len(text) or not parts else "")
+        if position < len(text) or not parts:  # an empty text is escaped too
+            parts.append(escape(text[position:]))
+        return "".join(parts)
 
     def hide(self, text: str) -> str:
         """Return a line for people with `$NAME` for each value, also for one that was cut off with `...`."""
         text = self.replace(text, "${}")
-        for value, name in self._names.items() if "..." in text else ():
+        if "..." not in text:
+            return text
+        for value, name in self._names.items():
             if len(value) > _MIN_LENGTH and value[:_MIN_LENGTH] in text:
-                cuts = (f"{value[:end]}..." for end in range(_MIN_LENGTH, min(len(value), len(text))))
-                text = next((text.replace(cut, f"${name}...") for cut in cuts if cut in text), text)
+                for end in range(_MIN_LENGTH, min(len(value), len(text))):
+                    cut = f"{value[:end]}..."
+                    if cut in text:
+                        text = text.replace(cut, f"${name}...")
+                        break
         return text

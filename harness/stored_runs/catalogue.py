@@ -107,7 +107,8 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
             outcomes = [name for name in self.verdict if name in list(Outcome)]
             endings = [name for name in self.verdict if name not in outcomes]
             alternatives = [f"verdict IN ({_format_placeholders(outcomes)})"] if outcomes else []
-            alternatives += [f"ended != 'ended' AND ended IN ({_format_placeholders(endings)})"] if endings else []
+            if endings:
+                alternatives.append(f"ended != 'ended' AND ended IN ({_format_placeholders(endings)})")
             conditions.append((f"({' OR '.join(alternatives) or '0'})", [*outcomes, *endings]))
         exact = {"campaign = ?": self.campaign, "env = ?": self.env, "version = ?": self.version}
         bounds = {"began >= ?": self.since, "began < ?": self.until}
@@ -292,7 +293,8 @@ class Catalogue:
                 if kinds <= known:
                     continue
                 known |= kinds
-            tests += [] if row.seed is None else [(row.cell, row.seed)]
+            if row.seed is not None:
+                tests.append((row.cell, row.seed))
         return tests
 
     @_rebuild_if_broken
@@ -332,7 +334,8 @@ class Catalogue:
         batch: list[Row] = []
         for run in sorted(on_disk - indexed):
             row = read_run_row(self.store, self.store / run)
-            batch += [] if row is None else [row]
+            if row is not None:
+                batch.append(row)
             runs_read += 1
             if len(batch) >= 1000:
                 self.add(batch)

@@ -44,7 +44,7 @@ T = TypeVar("T")
 RecordFile = Annotated[
     str, msgspec.Meta(pattern=r"\A(?:[A-Za-z0-9][A-Za-z0-9_.+-]{0,127}/)?(?:history|trace)\.jsonl\Z")
 ]
-"""The path of a history or trace, relative to the run directory."""
+"""The path of a history or trace, relative to the run directory: `history.jsonl` or `n1/trace.jsonl`."""
 
 MAX_HISTORY_BYTES = 1 << 30
 """The largest history that is read for reports and statistics. A million operations take about 200 MB."""
@@ -175,11 +175,12 @@ class SavedResults(msgspec.Struct, frozen=True):
     @property
     def further_failures(self) -> list[_Failure]:
         """All failures after the first, check by check. The detail of `invariants` already lists all of its own."""
-        return [
-            failure
-            for name, check in self._failed_checks
-            for failure in (check, *(() if name == "invariants" else check.others))
-        ][1:]
+        failures: list[_Failure] = []
+        for name, check in self._failed_checks:
+            failures.append(check)
+            if name != "invariants":
+                failures += check.others
+        return failures[1:]
 
     @property
     def signatures(self) -> tuple[Signature, ...]:
@@ -232,7 +233,8 @@ class SavedResults(msgspec.Struct, frozen=True):
         """Return the number of proven faults of each kind, not counting those around which nothing was answered."""
         counts = dict.fromkeys((row.fault for row in self.fault_rows), 0)
         for row in self.fault_rows:
-            counts[row.fault] += row.proved and not row.unanswered
+            if row.proved and not row.unanswered:
+                counts[row.fault] += 1
         return counts
 
 
@@ -279,11 +281,9 @@ def load_results(directory: Path) -> SavedResults:
 def read_test(directory: Path) -> SavedTest:
     """Return `test.json`, with a legacy workload name upgraded; an empty test if it is absent or invalid."""
     test = _read_test_as_saved(directory)
-    return (
-        msgspec.structs.replace(test, workload=CURRENT_WORKLOAD)
-        if test.workload == LEGACY_WORKLOAD and not test.system
-        else test
-    )
+    if test.workload == LEGACY_WORKLOAD and not test.system:
+        return msgspec.structs.replace(test, workload=CURRENT_WORKLOAD)
+    return test
 
 
 def _read_test_as_saved(directory: Path) -> SavedTest:
@@ -335,10 +335,12 @@ def read_isolation_level(directory: Path) -> str | None:
     Never imports user code that the run refers to. Raises `UsageError` for settings that the system does not have.
     """
     results = read_results(directory)
+    if results is not None:
+        for check in results.checks.values():
+            if check.isolation is not None:
+                return check.isolation.level
+
     test = read_test(directory)
-    for check in results.checks.values() if results else ():
-        if check.isolation is not None:
-            return check.isolation.level
     if test.workload not in TRANSACTION_MODELS or test.system not in SYSTEMS:
         return None
     system = SYSTEMS[test.system]

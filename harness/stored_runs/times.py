@@ -20,7 +20,7 @@ def parse_time(option: str, text: str, now: float) -> float:
 
     Raises `UsageError` with the name of the `option` if the text is none of these.
     """
-    if match := re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(min|h|d|w)", text):
+    if match := re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(min|h|d|w)", text):  # such as `30min` or `1.5d`
         return now - float(match[1]) * _SECONDS_PER_UNIT[match[2]]
     try:
         return datetime.fromisoformat(text).timestamp()

@@ -171,6 +171,10 @@ def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
     """Return the fields of a row that say what the run exercised."""
     ranked = rank_points(results.points or ())[:MAX_ROW_POINTS]
     points = {row.point[:MAX_POINT_LENGTH]: (row.seen, row.hit) for row in ranked}
+    requests = results.requests
+    if requests:
+        kept = [request for request in requests if request.count or request.is_required]
+        requests = [msgspec.structs.replace(request, evidence="") for request in kept]
     return {
         "faults": results.proven_faults(),
         "layers": results.layers,
@@ -178,12 +182,7 @@ def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
         "expects_failover": results.expects_failover,
         "profile": results.profile,
         "points": None if results.points is None else points,
-        "requests": results.requests
-        and [
-            msgspec.structs.replace(request, evidence="")
-            for request in results.requests
-            if request.count or request.is_required
-        ],
+        "requests": requests,
         "warnings": results.warnings,
         "last_point": msgspec.UNSET if results.has_legacy_messages else results.last_point,
     }

@@ -123,7 +123,9 @@ def check_loaded(path: Path, loaded: formats.LoadedHistory, options: CheckOption
 
 def _describe_unused_options(flags: CheckFlags, result: Result) -> str:
     """Return a hint that names the given options which a workload's own check does not use, or ""."""
-    unused = {"--init", "--engine", "--explain", "--result", *(["--all"] if result.isolation is None else [])}
+    unused = {"--init", "--engine", "--explain", "--result"}
+    if result.isolation is None:
+        unused.add("--all")
     names = ", ".join(sorted(unused.intersection(words[0] for words in flags.list_given())))
     return f"the check of this run's workload ignores {names}; use --model to check against a model" if names else ""
 

@@ -132,8 +132,10 @@ class CheckFlags:
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
             flag = get_args(field.type)[1].flag or f"--{field.name.replace('_', '-')}"
-            for item in value if isinstance(value, list) else [value] * (value != field.default):
-                yield [flag] if item is True else [flag, str(item)]
+            if isinstance(value, list):
+                yield from ([flag, str(item)] for item in value)
+            elif value != field.default:
+                yield [flag] if value is True else [flag, str(value)]
 
 
 # These name code, so unlike `CheckFlags` they cannot come from a mapping file.
@@ -346,6 +348,8 @@ def reject_unused_options(flags: CheckFlags, workload: str | None, system: str |
     """Raise `UsageError` for an option that has no effect with `--workload`, or none without it."""
     if workload is None and system is not None:
         raise UsageError("--system: only for --workload; add that, or omit it")
-    for option, *_ in flags.list_given() if workload is not None else ():
+    if workload is None:
+        return
+    for option, *_ in flags.list_given():
         if option in (*MODEL_OPTIONS, "--invariants"):
             raise UsageError(f"{option}: not for --workload, which has its own check; omit one of them")

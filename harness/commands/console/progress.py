@@ -49,7 +49,9 @@ class CampaignProgress:
 
     def campaign_started(self, planned: int, rows: Sequence[Row]) -> None:
         """Start showing progress. `rows` are the runs that were completed before the campaign was resumed."""
-        self._planned, self._resumed_count, self._counts = planned, len(rows), count_outcomes(rows)
+        self._planned = planned
+        self._resumed_count = len(rows)
+        self._counts = count_outcomes(rows)
         self._start_time = self._last_status_time = self._clock()
         self._task = self._bar.add_task(
             escape.terminal(self._title), total=planned, completed=len(rows), state="", failed=""

@@ -63,14 +63,16 @@ def render_campaign_report(
     lines += [escape(describe_versions(rows)), ""]
     coverage = measure_coverage(rows)
     lines += [line for note in format_notes(describe_campaign_coverage(coverage)) for line in (escape(note), "")]
-    lines += render_section("Missing", [f"- {escape(message)}" for message in missing]) if missing else []
+    if missing:
+        lines += render_section("Missing", [f"- {escape(message)}" for message in missing])
     columns: dict[str, Callable[[ListedFailure], str]] = {
         "first bad version": lambda failure: describe_first_bad_version(failure, history),
         "drawn settings": lambda failure: read_drawn_settings(store, failure.example) if store else "",
     }
     new, known = (render_failure_table(failures, columns) for failures in (comparison.new, comparison.known))
     lines += render_section("New failures", new) if comparison.new else ["No new failure.", ""]
-    lines += render_section("Known failures", known) if comparison.known else []
+    if comparison.known:
+        lines += render_section("Known failures", known)
     lines += render_changes(compare_campaigns(previous, rows))
     flaky, repeated = count_flaky(history)
     share = f" ({100 * flaky / repeated:.1f} %)" if repeated else ""

@@ -25,7 +25,8 @@ def render_gate_report(
     counts = ", ".join(f"{count} {kind}" for kind, count in decision.counts.items())
     lines = [f"# {escape(name)}: gate {status} ({decision.verdict})", "", escape(describe_tested(decision)), ""]
     lines += [f"{escape(decision.headline)}.", "", f"Runs: {counts}.", ""]
-    lines += render_section("Failures", render_failure_table(decision.failures)) if decision.failures else []
+    if decision.failures:
+        lines += render_section("Failures", render_failure_table(decision.failures))
     for number, failure in enumerate(decision.listed_failures, 1):
         if number in explanations:
             lines += [f"### {number}. {escape(failure.title)}", "", *render_code_block(explanations[number]), ""]
@@ -46,7 +47,8 @@ def render_comparison(before: str, after: str, comparison: Comparison) -> str:
     lines = [f"# {escape(before)} and {escape(after)}", "", *render_table(["runs", "before", "after"], kinds), ""]
     new = comparison.new
     lines += render_section("New failures", render_failure_table(new)) if new else ["No new failure.", ""]
-    lines += render_section("Failures in both", render_failure_table(comparison.known)) if comparison.known else []
+    if comparison.known:
+        lines += render_section("Failures in both", render_failure_table(comparison.known))
     return "\n".join([*lines, *render_changes(comparison)])
 
 
@@ -54,7 +56,8 @@ def render_changes(comparison: Comparison) -> list[str]:
     """Return the sections on failures that are gone or were not run again, and on cells that became slower."""
     lines = []
     for title, failures in (("Gone", comparison.gone), ("Not run this time", comparison.not_run)):
-        lines += render_section(title, render_failure_table(failures)) if failures else []
+        if failures:
+            lines += render_section(title, render_failure_table(failures))
     return lines + (render_section("Slower", _render_slowdown_table(comparison.slower)) if comparison.slower else [])
 
 

@@ -129,12 +129,14 @@ def _render_failure(failure: ListedFailure, history: CampaignHistory, url_for: L
         row for row in history.audit.rows if row.run != example.run and set(row.failures) & set(failure.signatures)
     ]
     drawn = read_drawn_settings(history.campaign.store, example)
+    settings = f", with the drawn settings {drawn}" if drawn else ""
+    reason = example.reason if failure.signature == example.signature else _SECONDARY_VIOLATION_NOTE
     return (
         f'<section class="evidence"><h3><span class="count">{failure.count} &times;</span> '
         f"{escape_html(failure.title)}</h3>"
-        f"<p>{escape_html(example.reason if failure.signature == example.signature else _SECONDARY_VIOLATION_NOTE)}</p>"
+        f"<p>{escape_html(reason)}</p>"
         f'<p><a href="{escape_html(url_for(example.run))}">See seed {escape_html(example.seed)}</a> '
-        f"of {escape_html(example.cell)}{escape_html(drawn and f', with the drawn settings {drawn}')}. "
+        f"of {escape_html(example.cell)}{escape_html(settings)}. "
         f'<span class="note">First bad version: {escape_html(first_bad_version)}.</span></p>'
         + _render_list(describe_conditions(failure.profiles, failure.points))
         + _render_shrunk_run(failure, history, url_for)

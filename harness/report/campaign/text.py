@@ -31,7 +31,8 @@ def render_summary(summary: Summary, with_failures: bool = True) -> list[str]:
     counts = ", ".join(f"{count} {name}" for name, count in summary.counts.items())
     coverage = format_lines(describe_campaign_coverage(summary.coverage))
     lines = [*failures, *crashes, *missing, *coverage, f"runs           {counts}", f"campaign       {summary.campaign}"]
-    lines += [f"tested         {', '.join(summary.tested)}"] if summary.tested else []
+    if summary.tested:
+        lines.append(f"tested         {', '.join(summary.tested)}")
     return list(map(terminal, lines))
 
 
@@ -93,9 +94,11 @@ def describe_conditions(profiles: Iterable[str | None], points: Iterable[str | N
     lines = []
     for label, separator, values in (("profile", ", ", profiles), ("crash point", "; ", points)):
         if names := sorted(set(filter(None, values))):
-            more = [f"and {len(names) - _MAX_NAMES_SHOWN} more"] if len(names) > _MAX_NAMES_SHOWN else []
             shown = [short(name, MAX_POINT_LENGTH) for name in names[:_MAX_NAMES_SHOWN]]
-            lines.append(f"{label}{'s' * (len(names) > 1)}: {separator.join([*shown, *more])}")
+            if len(names) > len(shown):
+                shown.append(f"and {len(names) - len(shown)} more")
+            heading = label if len(names) == 1 else f"{label}s"
+            lines.append(f"{heading}: {separator.join(shown)}")
     return lines
 
 
@@ -114,7 +117,9 @@ def describe_tested(decision: GateDecision) -> str:
     index, count = decision.shard
     when = "" if decision.began is None else f"{format_time(decision.began)}: "
     names = [" ".join([name, " or ".join(versions)]).strip() for name, versions in decision.versions.items()]
-    return when + ", ".join([*names, *([f"shard {index} of {count}"] if count > 1 else [])])
+    if count > 1:
+        names.append(f"shard {index} of {count}")
+    return when + ", ".join(names)
 
 
 def _group_by_signature(runs: Sequence[RunSummary]) -> list[tuple[str | None, list[RunSummary]]]:

@@ -59,7 +59,8 @@ def build_diagram(test: Test, run: Path, digest: str | None, signature: Signatur
     earlier = find_earlier_violations(results, check)
     times_ns = {name: _to_ns(entry.time_s) for name, entry in earlier.items() if _to_ns(entry.time_s) < last_ns}
     recording = _record(test, digest, [*times_ns.values(), last_ns])
-    times_ns[check], end_ns = last_ns, recording.end_ns
+    times_ns[check] = last_ns
+    end_ns = recording.end_ns
 
     markers = [*_mark_faults(run, results), *_mark_operations(results, check)]
     markers = [marker for marker in markers if marker.time_ns <= end_ns]

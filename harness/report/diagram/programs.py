@@ -62,6 +62,7 @@ class _Repeats:
 
 
 def _mask_numbers(text: str) -> str:
+    """Replace numbers and hexadecimal ids: `job 9f3c02ab took 1.5 s` becomes `job 0 took 0 s`."""
     return re.sub(r"\b[0-9a-f]{8,}\b|\d+(?:\.\d+)?", "0", text)
 
 

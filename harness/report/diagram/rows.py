@@ -246,7 +246,8 @@ def _describe_send(messages: Sequence[Message]) -> str:
         if message.drops and message.is_reliable and message.deliveries:
             missed[f"dropped, {message.drops[0]}, and retransmitted"].append(message.destination)
         elif message.drops:
-            missed[f"{'a copy ' * bool(message.deliveries)}dropped, {message.drops[0]}"].append(message.destination)
+            fate = "a copy dropped" if message.deliveries else "dropped"
+            missed[f"{fate}, {message.drops[0]}"].append(message.destination)
         elif not message.deliveries and message.destination != CLIENTS:
             missed["not received"].append(message.destination)
     destinations = ", ".join("client" if sent.destination == CLIENTS else sent.destination for sent in messages)
@@ -256,8 +257,13 @@ def _describe_send(messages: Sequence[Message]) -> str:
 
 def _describe_receipt(step: Step, message: Message, has_fields: bool) -> str:
     is_late = step.time_ns - message.sent_ns > _LATE_NS
-    notes = ["duplicate"] * step.is_duplicate + ["retransmitted"] * (message.is_reliable and bool(message.drops))
-    notes += [f"sent at {message.sent_ns / 1e9:.4f} s"] * is_late
+    notes = []
+    if step.is_duplicate:
+        notes.append("duplicate")
+    if message.is_reliable and message.drops:
+        notes.append("retransmitted")
+    if is_late:
+        notes.append(f"sent at {message.sent_ns / 1e9:.4f} s")
     source = "client" if message.source == CLIENTS else message.source
     text = f"← {source}  {message if has_fields or is_late else message.name}"
     return f"{text} [{', '.join(notes)}]" if notes else text

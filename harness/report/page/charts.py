@@ -28,8 +28,10 @@ MAX_OPERATIONS = 100_000
 _MAX_TEXT_LENGTH = 200
 _STATUS_CODES = {"ok": 0, "fail": 1, "info": 2}
 
-_MAX_BUCKETS, _MIN_BUCKETS, _OPERATIONS_PER_BUCKET = 200, 50, 25
-"""Within these bounds, the number of buckets is chosen so that each has enough operations for meaningful quantiles."""
+# Within these bounds, the number of buckets is chosen so that each has enough operations for meaningful quantiles.
+_MAX_BUCKETS = 200
+_MIN_BUCKETS = 50
+_OPERATIONS_PER_BUCKET = 25
 
 QUANTILES = {"median": 0.5, "95 %": 0.95, "99 %": 0.99}
 

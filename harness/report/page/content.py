@@ -170,13 +170,7 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         if results
         else "no results yet",
         sentence=results.reason if results else "The run is under way, or it ended before it was checked.",
-        notes=[
-            _describe_test(results.operations if results and is_pruned else spans.counts(), test),
-            *(f"{label.capitalize()}: {text}" for label, text in (describe_subject(results, test) if results else ())),
-            *([*_describe_coverage(results), *_describe_simulation(results)] if results else []),
-            *([_PRUNED_NOTE] if is_pruned else []),
-            *_collect_notes(history, data),
-        ],
+        notes=[*_describe_run(results, test, spans, is_pruned), *_collect_notes(history, data)],
         commands=_suggest_commands(directory, results, test),
         evidence=_render_evidence(results, example, history, data, violation, promise),
         timeline=_render_events(directory, results, signature, violation),
@@ -187,6 +181,19 @@ def _build_run_report(directory: Path, signature: Signature | None) -> Report:
         has_statistics=shrunk is None or len(history) >= _MIN_OPERATIONS_FOR_STATISTICS,
     )
     return Report(content, data)
+
+
+def _describe_run(results: SavedResults | None, test: SavedTest, spans: Spans, is_pruned: bool) -> list[str]:
+    """Return the notes on what the run tested and exercised."""
+    if results is None:
+        return [_describe_test(spans.counts(), test)]
+    notes = [_describe_test(results.operations if is_pruned else spans.counts(), test)]
+    notes += [f"{label.capitalize()}: {text}" for label, text in describe_subject(results, test)]
+    notes += _describe_coverage(results)
+    notes += _describe_simulation(results)
+    if is_pruned:
+        notes.append(_PRUNED_NOTE)
+    return notes
 
 
 def _load_results_from_row(directory: Path) -> SavedResults | None:

@@ -43,7 +43,8 @@ def render_timeline(excerpt: Excerpt, run: Path) -> str:
 def _build_row(entry: TimelineEntry) -> tuple[str, ...]:
     """Return the entry's classes, its node, and its three cells."""
     time = f"{entry.time_s:.3f} s" if math.isfinite(entry.time_s) else ""
-    return entry.kind + " marked" * entry.is_evidence, entry.node, time, entry.kind, entry.text
+    classes = f"{entry.kind} marked" if entry.is_evidence else entry.kind
+    return classes, entry.node, time, entry.kind, entry.text
 
 
 def _render_row(classes: str, _node: str, *cells: str) -> str:

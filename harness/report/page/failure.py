@@ -214,7 +214,9 @@ def _render_context(context: Iterable[ContextItem]) -> str:
 def _render_writers_note(example: Counterexample) -> str:
     """Render a note on the operations that are drawn although the counterexample does not need them, if any."""
     writers = "; ".join(escape_html(op.text) for op in example.writers)
-    return writers and f'<p class="note">Also drawn, to show where a value came from: {writers}.</p>'
+    if not writers:
+        return ""
+    return f'<p class="note">Also drawn, to show where a value came from: {writers}.</p>'
 
 
 def _render_omission_note(example: Counterexample) -> str:

@@ -50,7 +50,8 @@ def _check_with_workload(history: History, limit_s: float, test: SavedTest, isol
     workload = test.workload
     if workload in WORKLOADS or workload in WORKLOADS.installed:
         instance = WORKLOADS.find(workload)()
-        instance.isolation, instance.consistency = isolation, test.consistency or instance.consistency
+        instance.isolation = isolation
+        instance.consistency = test.consistency or instance.consistency
         return instance.check(history, budget)
     loaded = formats.LoadedHistory(history, "jsonl", keyed=False)
     return check_with_guessed_model(loaded, limit_s, test.consistency).result

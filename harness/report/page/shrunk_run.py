@@ -77,7 +77,8 @@ def render_original(run: Path, summary: SavedSummary) -> str:
     where = "see the link above" if original else "it is no longer there"
     lines = render_comparison(msgspec.structs.replace(complete, original_run=where)) if complete else []
     text = "\n".join(map(escape_html, lines))
-    return _render_link(run, original, summary.original) + (text and f'<pre tabindex="0">{text}</pre>')
+    link = _render_link(run, original, summary.original)
+    return f'{link}<pre tabindex="0">{text}</pre>' if text else link
 
 
 def _render_link(run: Path, original: Path | None, recorded: str | None) -> str:
@@ -160,11 +161,12 @@ def _render_space_time(diagram: Diagram) -> str:
     names = "".join(f'<span style="width:{_LANE_PX}px">{escape_html(lane)}</span>' for lane in diagram.lanes)
     last_violation = max((index for index, row in enumerate(diagram.rows) if row.kind == "violation"), default=None)
     events = "\n".join(
-        f'<div class="{row.kind}"{_ANCHOR * (index == last_violation)}>{"<br>".join(lines)}</div>'
+        f'<div class="{row.kind}"{_ANCHOR if index == last_violation else ""}>{"<br>".join(lines)}</div>'
         for index, (row, lines) in enumerate(zip(diagram.rows, labels, strict=True))
     )
     shapes = [*_draw_lanes(diagram.rows, xs, ys), *(_draw_arrow(arrow, xs, ys) for arrow in diagram.arrows)]
-    note, roles = (_PROGRAM_NOTE, "") if diagram.has_programs else (_RAFT_NOTE, _RAFT_ROLES)
+    note = _PROGRAM_NOTE if diagram.has_programs else _RAFT_NOTE
+    roles = "" if diagram.has_programs else _RAFT_ROLES
     return render_section(
         "Space-time diagram",
         _LEGEND.format(note=note, roles=roles),
@@ -177,7 +179,8 @@ def _render_space_time(diagram: Diagram) -> str:
 def _wrap_label(row: Row, columns: int) -> list[str]:
     """Return the lines of a row's label, in which the effects are bold."""
     head = f"{row.time_s:8.4f} {row.lane or row.kind:<9} "
-    text = " ".join(filter(None, [row.text, row.effects and f"⇒ {row.effects}"]))
+    outcome = f"⇒ {row.effects}" if row.effects else ""
+    text = " ".join(filter(None, [row.text, outcome]))
     lines: list[str] = []
     is_effect = False
     for line in textwrap.wrap(text, columns, break_on_hyphens=False) or [""]:
@@ -204,7 +207,8 @@ def _draw_lanes(rows: Sequence[Row], xs: Mapping[str, int], ys: Sequence[int]) -
                 role = row.role if row.role in _ROLES else "down"
                 term = row.term
                 since_y = y
-                marks += [f'<text x="{x + 6}" y="{y + 12}">{term}</text>'] if role == "leader" else []
+                if role == "leader":
+                    marks.append(f'<text x="{x + 6}" y="{y + 12}">{term}</text>')
         yield f'<path class="{role}" d="M{x} {since_y}V{ys[-1] - _LINE_PX // 2}"/>'
         yield from marks
 

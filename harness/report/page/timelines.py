@@ -43,7 +43,8 @@ def read_node_timeline(
 
     `origin` is the start of the run. It is None for the simulated Raft, whose traces use the same clock as its history.
     """
-    clock, start_ns = (origin.clock, origin.monotonic_ns) if origin else (VIRTUAL_CLOCK, 0)
+    clock = origin.clock if origin else VIRTUAL_CLOCK
+    start_ns = origin.monotonic_ns if origin else 0
     uptimes: list[Period] = []
     leaderships: list[Leadership] = []
     terms = _StepCurve()
