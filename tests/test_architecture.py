@@ -6,6 +6,7 @@ Each test reads all files and fails with the list of those that break its rule.
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
@@ -85,8 +86,6 @@ HARMLESS = {
 
 MAX_FUNCTION_LINES = 60
 
-LAYERS = ("nodes", "clients", "systems", "environments", "cluster", "nemesis")
-"""Folders of the harness. None imports a later one."""
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -224,7 +223,7 @@ def test_only_some_may_import(package, users):
 
 
 def layer_of(module: str) -> str:
-    """Return the folder of `checkers/` that a module is in, or the file that lies beside the folders."""
+    """Return the folder of its package that a module is in, or the file that lies beside the folders."""
     return module.split(".")[2] if module.count(".") > 1 else "checkers"
 
 
@@ -245,10 +244,6 @@ def imports_of(folder: str) -> set[str]:
     return {target.removeprefix(prefix) for source, target in graph.edges if source.startswith(f"{prefix}{folder}.")}
 
 
-def test_checks_know_nothing_of_how_a_test_is_run():
-    assert [name for name in imports_of("checks") if name.startswith("run.")] == []
-
-
 def test_checks_name_no_fault():
     assert [name for name in imports_of("checks") if name.startswith("nemesis.faults")] == []
 
@@ -265,9 +260,26 @@ def test_faults_stop_and_start_nodes_through_the_cluster_so_that_it_records_thei
     assert users == {"harness/cluster/nodes.py"}
 
 
-@pytest.mark.parametrize("index", range(len(LAYERS) - 1), ids=LAYERS[:-1])
-def test_the_folders_below_the_nemesis_are_layers(index):
-    assert {name.partition(".")[0] for name in imports_of(LAYERS[index])}.isdisjoint(LAYERS[index + 1 :])
+def read_layers() -> list[str]:
+    """Return the folders and loose modules of the harness, in the order in which the manual's picture has them."""
+    lines = (ROOT / "docs" / "architecture.md").read_text().splitlines()
+    cells = [line.split("│")[2] for line in lines if line.startswith("│")]
+    return re.findall(r"(\w+)(?:/|\.py)", " ".join(cells))
+
+
+def test_the_picture_has_every_part_of_the_harness():
+    parts = {layer_of(module) for module in module_graph() if module.startswith("splitbrain.harness.")}
+    assert sorted(read_layers()) == sorted(parts)
+
+
+def test_the_harness_imports_only_downwards_in_the_picture():
+    graph = module_graph()
+    harness = graph.subgraph(name for name in graph if name.startswith("splitbrain.harness."))
+    depth = read_layers().index
+    upwards = [
+        (source, target) for source, target in harness.edges if depth(layer_of(target)) < depth(layer_of(source))
+    ]
+    assert upwards == []
 
 
 def list_public_members(cls: type) -> set[str]:
