@@ -31,6 +31,7 @@ from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.runtime import Connections, Node
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.description import describe_nodes
 
 _DATA_SUFFIXES = (".cfg", ".cnf", ".conf", ".crt", ".env", ".ini", ".json", ".key", ".pem", ".properties", ".toml",
                   ".txt", ".xml", ".yaml", ".yml")  # fmt: skip
@@ -38,7 +39,10 @@ _DATA_SUFFIXES = (".cfg", ".cnf", ".conf", ".crt", ".env", ".ini", ".json", ".ke
 
 _PREFIX = (r"-.*|\w+=.*|\d+|(.*/)?(python[\d.]*|java)|(/usr)?(/bin/)?((ba|da|z)?sh|node|ruby|perl|dotnet|env|exec|nice"
            r"|nohup|setsid|stdbuf|sudo|taskset|timeout|chmod|mkdir|rm|sleep)")  # fmt: skip
-"""Words before a command's program. Interpreters and utilities are not tested, and may differ between machines."""
+"""Words before a command's program, such as all but the last in `env TZ=UTC timeout 5 /usr/bin/python3 -u kv.py`.
+
+Interpreters and utilities are not tested, and may differ between machines.
+"""
 
 _CLUSTER_SIZES = (3, 5, 1)
 """The first size that the adapter accepts is used."""
@@ -96,7 +100,8 @@ async def find_programs(environment: Connections, system: System, is_formed: boo
             return await in_client_thread(lambda: inspect(locations[node]), _QUERY_TIMEOUT_S)
         return None
 
-    return {node: program for node, program in (await environment.on_all(environment.nodes, find)).items() if program}
+    programs = await environment.on_all(environment.nodes, find)
+    return {node: program for node, program in programs.items() if program}
 
 
 def describe_programs(programs: Mapping[Node, Program]) -> list[str]:
@@ -133,8 +138,10 @@ class SystemVersion:
         versions = sorted({program.version for program in programs.values()})
         if not self._code:
             return self.declared or " and ".join(versions)
-        parts = [*versions, *filter(None, [self._files, "" if image_ids else self._commands, self._deployment])]
-        parts += image_ids if self._has_one_image else ()  # if the tuning chooses the image, a run knows only one
+        checksums = [self._files] if image_ids else [self._files, self._commands]
+        parts = [*versions, *filter(None, [*checksums, self._deployment])]
+        if self._has_one_image:  # if the tuning chooses the image, a run knows only one
+            parts += image_ids
         return f"{self._code}+{_compute_checksum(parts)}" if parts else self._code
 
 
@@ -169,7 +176,8 @@ def _call_in_child(function: Callable[[], bytes]) -> bytes:
 def _inspect_adapter(cls: type[System]) -> tuple[str, str, bool]:
     """Return checksums of the programs in `files` and in the commands, and whether any tuning gives the same image."""
     # Whatever differs between two identical calls is random.
-    (texts, paths), (texts_again, paths_again) = list_programs(cls), list_programs(cls)
+    texts, paths = list_programs(cls)
+    texts_again, paths_again = list_programs(cls)
     files = texts & texts_again
     digests = {*digest_files(paths).values()}
     if paths_again != paths:
@@ -180,7 +188,8 @@ def _inspect_adapter(cls: type[System]) -> tuple[str, str, bool]:
 
 def _create_variants(cls: type[System]) -> Iterator[System]:
     """Yield an adapter with the default settings, and one for each other value of a setting."""
-    for tuning in [{}, *({name: value} for name, values in cls.settings.items() for value in values[1:])]:
+    changes = [{name: value} for name, values in cls.settings.items() for value in values[1:]]
+    for tuning in [{}, *changes]:
         with suppress(Exception):  # the adapter may refuse a setting, and no run will then have it
             yield cls(mutant=None, clock_base="monotonic", tuning=tuning)
 
@@ -196,31 +205,55 @@ def list_programs(cls: type[System]) -> tuple[set[tuple[str, str]], set[str]]:
             files = [(name, str(text)) for answer in _ask(system, "files", root) for name, text in answer.items()]
             texts |= {(name, re.sub(local, "", text)) for name, text in files if not name.endswith(_DATA_SUFFIXES)}
             search_path = next((answer.get("PATH") for answer in _ask(system, "variables", root)), None)
-            answers = (_ask(system, name, root) for name in ("command", "role_commands", "upgrade_command"))
-            for answer in chain(*answers):
-                for command in answer.values() if isinstance(answer, Mapping) else [answer]:
-                    paths.update(find_program_files(command, f"{root}/n1", search_path))
+            for command in _list_commands(system, root):
+                paths.update(find_program_files(command, f"{root}/n1", search_path))
     return texts, paths
 
 
+def _list_commands(system: System, root: str) -> Iterator[Sequence[object]]:
+    """Yield the commands of all nodes and roles, before and after an upgrade."""
+    answers = [_ask(system, method, root) for method in ("command", "role_commands", "upgrade_command")]
+    for answer in chain(*answers):
+        if isinstance(answer, Mapping):
+            yield from answer.values()
+        else:
+            yield answer
+
+
 def _ask(system: System, method: str, root: str) -> list[Any]:
-    """Return the method's answers for the nodes of the first imaginary cluster that it accepts, unless empty."""
+    """Return the method's non-empty answers for the nodes of the first imaginary cluster that it accepts."""
     for size in _CLUSTER_SIZES:
-        nodes = [NodeLocation(f"n{n}", f"192.0.2.{n}", system.port, f"{root}/n{n}") for n in range(1, size + 1)]
+        names = [f"n{number}" for number in range(1, size + 1)]
+        nodes = describe_nodes(system, names, root)
         with suppress(Exception):
-            return [answer for node in nodes if (answer := getattr(system, method)(node, nodes))]
+            answers = (node.ask(method) for node in nodes)
+            return [answer for answer in answers if answer]
     return []
 
 
 def find_program_files(command: Sequence[object], directory: str, search_path: str | None = None) -> Iterator[str]:
     """Yield the paths of the programs that a command names. Its other files are left out: a run may write to them."""
     for line in re.split(r"[;&|\n]", "\0".join(map(str, command))):  # an argument may be a script for a shell
-        split = ([w] if os.path.isfile(w) else re.findall(r"""\w+=\S*|[^\s:'"]+""", w) for w in line.split("\0"))
-        for position, word in enumerate(word for words in split for word in words if not re.fullmatch(_PREFIX, word)):
+        words = [word for word in _split_words(line.split("\0")) if not re.fullmatch(_PREFIX, word)]
+        for position, word in enumerate(words):
             path = os.path.join(directory, word)
             is_code = word.endswith((".py", ".sh", ".jar", ".js", ".so"))
-            if position == 0 or is_code or (shutil.which(path) and not word.endswith(_DATA_SUFFIXES)):
-                yield path if "/" in word or os.path.isfile(path) else shutil.which(word, path=search_path) or ""
+            is_program = position == 0 or is_code or (shutil.which(path) and not word.endswith(_DATA_SUFFIXES))
+            if not is_program:
+                continue
+            if "/" in word or os.path.isfile(path):
+                yield path
+            else:
+                yield shutil.which(word, path=search_path) or ""
+
+
+def _split_words(arguments: Iterable[str]) -> Iterator[str]:
+    """Split the arguments that are not files. `A=x:y java 'a.jar:b.jar'` has `A=x:y`, `java`, `a.jar` and `b.jar`."""
+    for argument in arguments:
+        if os.path.isfile(argument):
+            yield argument
+        else:
+            yield from re.findall(r"""\w+=\S*|[^\s:'"]+""", argument)
 
 
 def digest_files(paths: Iterable[str]) -> dict[str, str]:
@@ -230,7 +263,8 @@ def digest_files(paths: Iterable[str]) -> dict[str, str]:
         finder = ModuleFinder([os.path.dirname(path)])
         with suppress(Exception):  # it is not Python
             finder.run_script(path if path.endswith(".py") else "")
-        for name in {path, *(vars(module)["__file__"] or "" for module in finder.modules.values())}:
+        imported = {vars(module)["__file__"] or "" for module in finder.modules.values()}
+        for name in {path, *imported}:
             with suppress(OSError), open(name, "rb") as file:
                 digests[name] = file_digest(file, sha256).hexdigest()
     return digests

@@ -14,7 +14,7 @@ import shutil
 import site
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Sequence
 from contextlib import suppress
 from inspect import getfile
 from pathlib import Path
@@ -29,17 +29,11 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.clock_modes import LIBFAKETIME
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.registry import OpenRegistry
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.commands import (
-    ask_adapter,
-    read_setup_commands,
-    read_start_commands,
-    read_upgraded_commands,
-)
+from splitbrain.harness.systems.description import NodeDescription, describe_nodes, record_opened_files
 from splitbrain.harness.vm.contents import Contents, walk
 from splitbrain.harness.vm.imports import find_interpreter
 from splitbrain.harness.vm.tools import SYSTEM_PATH
@@ -120,61 +114,83 @@ def _survey_in(test: Test, directory: Path | None) -> Needs:
 
 
 def _collect(test: Test, scratch: str) -> Needs:
+    """Return the needs of the test. This runs in the new process, and writes the nodes' files below `scratch`."""
     contents = Contents()
-    loaded = set(sys.modules)
-    opened: list[object] = []
-    sys.addaudithook(
-        lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & os.O_ACCMODE else ())
-    )
+    already_loaded = set(sys.modules)
+    opened = record_opened_files(include_writable=False)
+
     system = test.new_system()
-    _ = test.new_workload()
-    _add_nodes(contents, system, test, scratch)
-    imported = {getattr(module, "__file__", None) for module in [*sys.modules.values()]}  # opened only without bytecode
-    for file in [os.path.abspath(file) for file in opened if isinstance(file, str | Path) and file not in imported]:
-        if file.startswith(f"{Path(__file__).parents[2]}/"):
-            continue
-        if os.path.isfile(file) and "-info/" not in file and contents.add(file):
-            contents.named.add(file)
-    contents.modules |= {"splitbrain", *(set(sys.modules) - loaded)}
+    test.new_workload()  # only to see what it imports and opens
+    for node in describe_nodes(system, test.nodes, scratch, python=find_interpreter()):
+        _add_node(contents, node)
+    _add_opened_files(contents, opened)
+    contents.modules |= {"splitbrain", *(set(sys.modules) - already_loaded)}
     contents.python_path += sys.path
+
     for name in (test.system, test.workload):
-        if (file := name.partition(":")[0]).endswith(".py"):
+        file = name.partition(":")[0]
+        if file.endswith(".py"):
             contents.add_program(file, "/")
     if (client := test.client_command) is not None:
         contents.add_command(client.words, client.directory or str(Path.cwd()))
     _add_extra_files(contents, system)
-    contents.add_program(find_interpreter(), "/")
-    base = [shutil.which(name, path=SYSTEM_PATH) for name in _BASE_PROGRAMS]
-    base += [path for pattern in _BASE_FILES for path in glob.glob(pattern)]
-    base += [str(find_library() or "")] if test.clock == LIBFAKETIME else []
-    for path in filter(None, base):
-        contents.add_tree(path)
+    _add_base_system(contents, test)
+
     contents.complete([*_BASE_PACKAGES, *system.packages])
     return _summarize(contents, os.path.dirname(scratch))
 
 
-def _add_nodes(contents: Contents, system: System, test: Test, scratch: str) -> None:
-    nodes = [
-        NodeLocation(name, f"192.0.2.{number}", system.port, f"{scratch}/{number}", find_interpreter())
-        for number, name in enumerate(test.nodes, 1)
-    ]
-    for node in nodes:
-        os.makedirs(node.data)
-        variables: Mapping[str, str] = ask_adapter(system, "variables", node, nodes)
-        contents.python_path += filter(None, variables.get("PYTHONPATH", "").split(":"))
-        for library in (Path(each) for each in variables.get("LD_LIBRARY_PATH", "").split(":") if each[:1] == "/"):
-            for file in library.glob("*.so*"):
-                contents.add(file)
-        files = ask_adapter(system, "files", node, nodes)
-        for name, text in files.items():
-            Path(node.directory, os.path.basename(name)).write_text(str(text))
-        for text in [*files.values(), *variables.values()]:
-            contents.add_shell(str(text), node.directory, is_script=False)
-        commands = [*read_setup_commands(system, node, nodes), *read_start_commands(system, node, nodes).values()]
-        with suppress(UsageError):  # most have no second version
-            commands += read_upgraded_commands(system, node, nodes).values()
-        for command in [*commands, [f"./{os.path.basename(name)}" for name in files]]:
-            contents.add_command(command, node.directory, variables.get("PATH"))
+def _add_node(contents: Contents, node: NodeDescription) -> None:
+    """Add what the node's variables, files and commands name."""
+    directory = node.location.directory
+    os.makedirs(node.location.data)
+
+    variables = node.read_variables()
+    contents.python_path += filter(None, variables.get("PYTHONPATH", "").split(":"))
+    for entry in variables.get("LD_LIBRARY_PATH", "").split(":"):
+        if os.path.isabs(entry):
+            for library in Path(entry).glob("*.so*"):
+                contents.add(library)
+
+    files = node.read_files()
+    for name, text in files.items():
+        Path(directory, os.path.basename(name)).write_text(str(text))
+    for text in [*files.values(), *variables.values()]:
+        contents.add_shell(str(text), directory, is_script=False)
+
+    commands = [*node.read_setup_commands(), *node.read_start_commands().values()]
+    with suppress(UsageError):  # most systems have no second version
+        commands += node.read_upgraded_commands().values()
+    # Any of the files may be a script that needs further programs, even if no command names it.
+    commands.append([f"./{os.path.basename(name)}" for name in files])
+    for command in commands:
+        contents.add_command(command, directory, variables.get("PATH"))
+
+
+def _add_opened_files(contents: Contents, opened: Sequence[str | Path]) -> None:
+    """Add the data files that the adapter and the workload have read."""
+    # The source of a module is opened only if it has no bytecode, and the image must not depend on that.
+    imported = {getattr(module, "__file__", None) for module in list(sys.modules.values())}
+    files = [os.path.abspath(file) for file in opened if file not in imported]
+    for file in files:
+        is_ours = file.startswith(f"{Path(__file__).parents[2]}/")
+        is_metadata = "-info/" in file  # a package's .dist-info or .egg-info
+        if is_ours or is_metadata or not os.path.isfile(file):
+            continue
+        if contents.add(file):
+            contents.named.add(file)
+
+
+def _add_base_system(contents: Contents, test: Test) -> None:
+    """Add what the harness itself needs, and the common utilities."""
+    contents.add_program(find_interpreter(), "/")
+    paths = [shutil.which(name, path=SYSTEM_PATH) for name in _BASE_PROGRAMS]
+    for pattern in _BASE_FILES:
+        paths += glob.glob(pattern)
+    if test.clock == LIBFAKETIME and (library := find_library()):
+        paths.append(str(library))
+    for path in filter(None, paths):
+        contents.add_tree(path)
 
 
 def _add_extra_files(contents: Contents, system: System) -> None:

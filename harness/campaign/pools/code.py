@@ -10,12 +10,12 @@ import sys
 from functools import cache
 from inspect import getfile
 from pathlib import Path
-from typing import Any
 
 from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.description import record_opened_files
 from splitbrain.harness.systems.program import digest_files, find_program_files, list_programs
 from splitbrain.harness.systems.support import find_client_command
 from splitbrain.harness.version import VERSION
@@ -31,24 +31,38 @@ def identify_code(campaign: str, cell: Cell) -> set[tuple[str, str]]:
     command = [sys.executable, "-P", "-m", __name__, cell.system, cell.workload or "register", cell.client or ""]
     done = run_patiently(command, 300, text=True)
     if done.returncode:
-        raise UsageError(done.stderr.strip().rpartition("\n")[2].split(": ", 1)[-1])
+        last_line = done.stderr.strip().rpartition("\n")[2]
+        raise UsageError(last_line.split(": ", 1)[-1])  # a traceback ends with `ExceptionClass: message`
     digests = json.loads(done.stdout.splitlines()[-1])
     return {("splitbrain", VERSION), *((Path(path).name, digest) for path, digest in digests.items())}
 
 
 def _list_code(system: str, workload: str, client: str) -> list[str]:
     """Return the user's code, its programs, and the files beside it that it reads to describe the nodes."""
-    opened: list[Any] = []
-    sys.addaudithook(lambda kind, args: opened.extend(args[:1] if kind == "open" and not args[2] & os.O_WRONLY else ()))
-    classes = (adapter := SYSTEMS.find(system)), WORKLOADS.find(workload)
+    opened = record_opened_files(include_writable=True)
+    adapter = SYSTEMS.find(system)
+    classes = [adapter, WORKLOADS.find(workload)]
     code = [system, *(getfile(cls) for cls in classes if not cls.__module__.startswith("splitbrain."))]
     homes = {Path.cwd(), *(Path(file).resolve().parent for file in code)} - {Path("/")}
-    code += () if system in SYSTEMS else list_programs(adapter)[1]
+
+    if system not in SYSTEMS:
+        _, programs = list_programs(adapter)
+        code += programs
     if command := find_client_command(adapter, client):
         code += find_program_files(command.words, command.directory or "")
-    read = (Path(re.sub(r"__pycache__/([^.]+).*", r"\1.py", str(path))).absolute() for path in opened[:])
+
+    read = [_find_source(path) for path in opened]
     installed = {Path(os.__file__).parent, Path(__file__).parents[3], *map(Path, site.getsitepackages())}
-    return code + [str(path) for path in read if homes & {*path.parents} and not installed & {*path.parents}]
+    for path in read:
+        parents = set(path.parents)
+        if parents & homes and not parents & installed:
+            code.append(str(path))
+    return code
+
+
+def _find_source(path: str | Path) -> Path:
+    """Return the absolute path, with `kv.py` in place of bytecode such as `__pycache__/kv.cpython-311.pyc`."""
+    return Path(re.sub(r"__pycache__/([^.]+).*", r"\1.py", str(path))).absolute()
 
 
 if __name__ == "__main__":
