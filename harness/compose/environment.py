@@ -36,12 +36,11 @@ from splitbrain.harness.compose.startup import (
     is_restarted,
 )
 from splitbrain.harness.compose.system import ComposeSystem, list_jobs
-from splitbrain.harness.environments.base import Capability, Deployment, Node, Obstacle, PacketFilter
+from splitbrain.harness.environments.base import Capability, Deployment, Node, Obstacle
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S
-from splitbrain.harness.environments.real.environment import FilterRequest
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.timeouts import describe_setting
@@ -222,7 +221,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         for path, text in edits.items():
             if (copy := storage.locate_copy(path)) is not None:
                 name = f"{resources.VOLUME}/{calls.COPIES}/{copy}"
-                await self._call_agent(first, "write_bytes", name=name, data=text.encode())
+                await self._transfer.write_bytes(first, name, text.encode())
         assert self.stray_data is not None
         for node, directories in storage.data.items():
             self.stray_data.add_volumes(node, [*directories, f"{resources.VOLUME}/{calls.COPIES}"])
@@ -453,13 +452,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         if unknown := {*helpers} - known.keys():
             raise EnvironmentFailure(f"the project has no helper {short(min(unknown))}")
         addresses = sorted({known[name] for name in helpers})
-        filters = {
-            node: FilterRequest(
-                "drop_helpers", {"sources": addresses * (node in deaf), "destinations": addresses * (node in mute)}
-            )
-            for node in (*deaf, *mute)
-        }
-        await self._set_filters(PacketFilter.CUT_HELPERS, filters)
+        await self._filters.cut_helpers(addresses, deaf, mute)
 
     async def clear(self, node: Node) -> int:
         """Delete the node's data, and put back what its volumes held before its first start."""

@@ -25,7 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit
-from splitbrain.harness.environments.base import Node, Obstacle, PacketFilter, Shutdown
+from splitbrain.harness.environments.base import Node, Obstacle, Shutdown
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.environments.docker.base import agent_container
 from splitbrain.harness.environments.docker.base_image import BASE_IMAGE_VARIABLE
@@ -34,7 +34,7 @@ from splitbrain.harness.environments.docker.execution import kill_commands
 from splitbrain.harness.environments.docker.node_image import ensure_node_image
 from splitbrain.harness.environments.docker.resources import VOLUME, remove_container
 from splitbrain.harness.environments.docker.whole_containers import UnmodifiedImageEnvironment
-from splitbrain.harness.environments.real.environment import CHAIN_PREFIX, FilterRequest
+from splitbrain.harness.environments.real.environment import CHAIN_PREFIX
 from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
@@ -197,7 +197,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         self._joined_pids: dict[Node, int | None] = {}
         """The process of each container in whose network namespace the agent is."""
         self._polled_pids: dict[Node, int | None] = {}
-        self._filters_lock = asyncio.Lock()
+        self._filters.lock = asyncio.Lock()
         self._stopped: set[Node] = set()
 
     @classmethod
@@ -343,7 +343,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
 
     async def _follow_restart(self, node: Node) -> None:
         """If the container runs in a new network namespace, move its agent and filters there, and use its address."""
-        async with self._filters_lock:
+        async with self._filters.lock:
             try:
                 networking = await self._call_engine("look at", node, inspect_networking)
             except UsageError:  # it has exited again, or is paused
@@ -354,10 +354,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
             join = partial(rejoin_network, name=self._agent_container(node))
             await self._engine.call(f"move the agent of {node}", join, _DEADLINE_S)
             self._joined_pids[node] = networking.pid
-            for kind, installed in self._installed_filters.items():
-                for target, request in [*installed.items()]:
-                    if (updated := _rename_addresses(request, renamed)) != request or target == node:
-                        await self._set_node_filter(kind, target, updated, 0)
+            await self._filters.reinstall(node, renamed)
         await self._refresh_addresses()
         grudge = None
         while grudge is not self._grudge:  # its other addresses may be new, and the nemesis may heal meanwhile
@@ -390,24 +387,11 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:
         return await super()._open_channel(node, self._agent_command(node))  # with the current address
 
-    async def _set_filters(self, kind: PacketFilter, filters: Mapping[Node, FilterRequest]) -> None:
-        async with self._filters_lock:
-            await super()._set_filters(kind, filters)
-
     async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
         if not self._moves:
             return await super().find_recovery_obstacle(served_ns)
         hint = "give each container a fixed address"
         return Obstacle(f"{self._moves[0]}, and the cluster may still use the old one: {hint}")
-
-
-def _rename_addresses(request: FilterRequest, renamed: Mapping[str, str]) -> FilterRequest:
-    """Return the request with new addresses in its arguments, whose only lists are those of addresses."""
-    arguments = {
-        name: [renamed.get(address, address) for address in value] if isinstance(value, list) else value
-        for name, value in request.arguments.items()
-    }
-    return replace(request, arguments=arguments)
 
 
 class _CleanupRecord(msgspec.Struct, frozen=True):

@@ -5,13 +5,10 @@ The subclasses for `local`, `docker` and `ssh` provide the machines and the chan
 
 from __future__ import annotations
 
-import base64
-import dataclasses
 import json
 import secrets
 import subprocess
 import threading
-import time
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
@@ -48,11 +45,13 @@ from splitbrain.harness.environments.base import (
 from splitbrain.harness.environments.crash_recorder import CrashRecorder, NodeState
 from splitbrain.harness.environments.log_times import LogTimes, list_other_logs, parse_times
 from splitbrain.harness.environments.points import CrashPoints
+from splitbrain.harness.environments.real.filters import NodeFilters
 from splitbrain.harness.environments.real.layers import NodeLayers
 from splitbrain.harness.environments.real.network import AddressBook, connect
 from splitbrain.harness.environments.real.rpc import AgentLink, Channel
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.environments.real.tasks import gather_all
+from splitbrain.harness.environments.real.transfer import FileTransfer
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
@@ -86,9 +85,6 @@ from splitbrain.harness.systems.support import changes_singly
 CHAIN_PREFIX = "SB"
 """The prefix of all our iptables chains."""
 
-_CUT_LEAD_NS = 50_000_000
-"""How far ahead a cut is scheduled, so that every agent has received its part by then."""
-
 _FIRST_QUEUE = 7000
 """Queues are numbered by node, because nodes may share a network namespace. Other software is unlikely to use these."""
 
@@ -115,14 +111,6 @@ _COMMAND_MARGIN_S = 90.0
 
 _PROBE_TIMEOUT_S = 0.05
 _PROBE_POLL_S = 0.005
-
-
-class FilterRequest(msgspec.Struct, frozen=True):
-    """A request to an agent for a packet filter. `timed` filters take effect on all nodes at the same moment."""
-
-    verb: str
-    arguments: Mapping[str, object]
-    timed: bool = True
 
 
 class AgentEnvironment(AsyncioRuntime, Environment, Programs):
@@ -176,7 +164,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         self._token = secrets.token_hex(4)
         self._locations: dict[Node, NodeLocation] = {}
         self._links: dict[Node, AgentLink] = {}
-        self._installed_filters: dict[str, dict[Node, FilterRequest]] = {}
+        self._filters = NodeFilters(self.nodes, self._locations, self._call_agent, system)
+        self._transfer = FileTransfer(self._call_agent)
         self._address_book = AddressBook({}, {})
         self._grudge: Grudge = {}
         self._followed_kinds: list[str] = []
@@ -349,7 +338,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     async def _write_files(self, node: Node) -> None:
         """Write the files that the system's adapter defines for the node, through its agent."""
         for name, text in ask_adapter(self._system, "files", *self._adapter_arguments(node)).items():
-            await self._call_agent(node, "write", name=name, text=text)
+            await self._transfer.write_text(node, name, text)
 
     async def _clean_up_nodes(self) -> None:
         """Have the agents kill all their processes and remove all their packet filters."""
@@ -488,60 +477,16 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         self._grudge = grudge
         if grudge:
             await self._refresh_addresses()
-        filters = {node: self._address_book.source_addresses(sources) for node, sources in grudge.items() if sources}
-        await self._set_filters(
-            PacketFilter.CUT, {node: FilterRequest("drop", {"sources": sources}) for node, sources in filters.items()}
-        )
+        await self._filters.cut(grudge, self._address_book)
 
     async def isolate(self, node: Node | None) -> None:
-        peers = [peer for peer in self.nodes if peer != node]
-        grudge = {} if node is None else {node: peers, **{peer: [node] for peer in peers}}
-        sources = {destination: self._address_book.source_addresses(dropped) for destination, dropped in grudge.items()}
-        await self._set_filters(
-            PacketFilter.ISOLATE,
-            {
-                destination: FilterRequest("drop", {"sources": sources[destination]}, timed=False)
-                for destination in sources
-            },
-        )
+        await self._filters.isolate(node, self._address_book)
 
     async def cut_clients(self, nodes: Iterable[Node]) -> None:
-        peers = [location.address for location in self._locations.values()]
-        ports = {node: self._locations[node].port for node in nodes}
-        await self._set_filters(
-            PacketFilter.CUT_CLIENTS,
-            {node: FilterRequest("drop_clients", {"peers": peers, "port": port}) for node, port in ports.items()},
-        )
+        await self._filters.cut_clients(nodes)
 
     async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
-        filters = {}
-        for node, shaping in traffic.items():
-            sources = [location.address for peer, location in self._locations.items() if peer != node]
-            seed = create_random(self._system, f"packets/{node}").getrandbits(32)  # a new one would restart the filter
-            request = {"sources": sources, "traffic": dataclasses.asdict(shaping), "seed": seed}
-            filters[node] = FilterRequest("shape", request, timed=False)
-        await self._set_filters(PacketFilter.SHAPE, filters)
-
-    async def _set_filters(self, kind: PacketFilter, filters: Mapping[Node, FilterRequest]) -> None:
-        """Install these filters of one kind, and remove that kind from all other nodes.
-
-        Nodes whose filter is unchanged are left alone. The `timed` filters take effect simultaneously.
-        """
-        installed = self._installed_filters.setdefault(kind, {})
-        at_ns = time.time_ns() + _CUT_LEAD_NS
-        changed = [node for node in self.nodes if filters.get(node) != installed.get(node)]
-        await gather_all(self._set_node_filter(kind, node, filters.get(node), at_ns) for node in changed)
-
-    async def _set_node_filter(self, kind: str, node: Node, request: FilterRequest | None, at_ns: int) -> None:
-        """Install a filter on one node, or remove it if `request` is None."""
-        if request is None:
-            await self._call_agent(node, "unfilter", kind=kind)
-            del self._installed_filters[kind][node]
-            return
-        # Recorded first, because a filter that was installed only in part has to be removed as well.
-        self._installed_filters[kind][node] = request
-        timing = {"at_ns": at_ns} if request.timed else {}
-        await self._call_agent(node, request.verb, kind=kind, **request.arguments, **timing)
+        await self._filters.shape(traffic)
 
     # -- clocks and disks
 
@@ -590,7 +535,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
 
     async def _write_node_file(self, node: Node, path: str, text: str) -> None:
         """Write a file into the node's directory. Only the last component of `path` is used."""
-        await self._call_agent(node, "write", name=PurePosixPath(path).name, text=text)
+        await self._transfer.write_text(node, PurePosixPath(path).name, text)
 
     # -- data and members
 
@@ -712,7 +657,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             for peer in self._address_book.owners(msgspec.convert(addresses, list[str])) - {node}
         )
 
-    # -- files
+    # -- exits, logs and other files
 
     async def orphaned_listeners(self, node: Node) -> Sequence[Listener]:
         return msgspec.convert(await self._call_agent(node, "find_orphaned_listeners"), tuple[Listener, ...])
@@ -728,16 +673,12 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return msgspec.convert(await self._call_agent(node, "sample"), ProcessSample)
 
     async def read_file(self, node: Node, name: str) -> bytes | None:
-        if not await self._call_agent(node, "exists", name=name):
-            return None
-        chunks = [await self._read_chunk(node, name, 0)]
-        while (offset := chunks[-1].next) is not None:
-            chunks.append(await self._read_chunk(node, name, offset))
-        return b"".join(base64.b64decode(chunk.data) for chunk in chunks)
+        return await self._transfer.read(node, name)
 
     async def write_file(self, node: Node, name: str, data: bytes) -> None:
-        async with nullcontext() if await self.is_running(node) else self._layers.maintenance(node):
-            await self._call_agent(node, "write_bytes", name=name, data=data)  # JSON has bytes in base64
+        access = nullcontext() if await self.is_running(node) else self._layers.maintenance(node)
+        async with access:
+            await self._transfer.write_bytes(node, name, data)
 
     async def fetch(self, directory: Path) -> None:
         for node in self._links:  # a node without an agent was never started
@@ -776,16 +717,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         await self._fetch_file(node, str(await self._call_agent(node, "compress_crash", number=number)), target)
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
-        """Copy the file. It is created only once data has arrived, since an empty log would look like a real one."""
-        chunk = await self._read_chunk(node, name, 0)
-        with target.open("wb") as file:
-            file.write(base64.b64decode(chunk.data))
-            while chunk.next is not None:
-                chunk = await self._read_chunk(node, name, chunk.next)
-                file.write(base64.b64decode(chunk.data))
-
-    async def _read_chunk(self, node: Node, name: str, offset: int) -> _FileChunk:
-        return msgspec.convert(await self._call_agent(node, "read", name=name, offset=offset), _FileChunk)
+        """Copy one file. A subclass overrides this for a file that the agent does not have."""
+        await self._transfer.download(node, name, target)
 
 
 class _ObserveReply(msgspec.Struct):
@@ -800,8 +733,3 @@ class _ObserveReply(msgspec.Struct):
         measured = tuple(msgspec.convert(values, KINDS[name]) for name, values in self.measured.items())
         roles = {role: reply.to_observation() for role, reply in self.roles.items()}
         return NodeObservation(self.pid, self.paused, self.caught, self.probes, measured, roles=roles)
-
-
-class _FileChunk(msgspec.Struct):
-    data: str
-    next: int | None

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from random import Random
-from typing import Protocol
 
 import msgspec
 from msgspec.structs import asdict
@@ -20,6 +19,7 @@ from splitbrain.harness.agent.layers import CLOCK, DISK
 from splitbrain.harness.environments.base import ClockSetting, DiskSetting, Environment, Node
 from splitbrain.harness.environments.clock_modes import MONOTONIC, NO_CLOCK_READ
 from splitbrain.harness.environments.points import CrashPoints
+from splitbrain.harness.environments.real.rpc import AgentCall
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.errors import EnvironmentFailure
@@ -28,10 +28,6 @@ from splitbrain.harness.safety.escape import short
 _NOTHING_WRITTEN = "no node wrote anything under"
 _ERROR_LINES = 3
 """How many of a node's last lines may give the error with which it exited."""
-
-
-class AgentCall(Protocol):
-    def __call__(self, node: Node, verb: str, **arguments: object) -> Awaitable[object]: ...
 
 
 class NodeLayers:

@@ -55,6 +55,12 @@ class _Reply(msgspec.Struct):
     error: str | None = None
 
 
+class AgentCall(Protocol):
+    """Sends a request to a node's agent, and returns the reply. Raises `EnvironmentFailure`."""
+
+    def __call__(self, node: Node, verb: str, **arguments: object) -> Awaitable[object]: ...
+
+
 class AgentLink:
     """Sends requests to one agent. If the channel is lost, the next request opens a new one."""
 

@@ -57,12 +57,10 @@ class OneClockSim(SimEnvironment):
 class StrayRule(LocalEnvironment):
     """Rules name an address that nobody has."""
 
-    async def _set_filters(self, kind, wanted):
-        astray = {
-            node: type(what)(what.verb, {**what.arguments, "sources": ["192.0.2.9"]}, what.timed)
-            for node, what in wanted.items()
-        }
-        await super()._set_filters(kind, astray)
+    async def _call_agent(self, node, verb, **arguments):
+        if verb in ("drop", "shape"):
+            arguments["sources"] = ["192.0.2.9"]
+        return await super()._call_agent(node, verb, **arguments)
 
 
 class TooLate(LocalEnvironment):
