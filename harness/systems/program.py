@@ -121,7 +121,8 @@ class SystemVersion:
 
     def __init__(self, name: str, system: System) -> None:
         cls = type(system)
-        version = getattr(type(system), "version", None)
+        # `System` gives `version` no default, which would hide an attribute of that name in an adapter's other bases.
+        version = getattr(cls, "version", None)
         self.declared = version if isinstance(version, str) else ""
         self._code = "" if self.declared or name in SYSTEMS else SYSTEMS.version_of(name)
         self._files = ""

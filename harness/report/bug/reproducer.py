@@ -136,9 +136,9 @@ class Reproducer:
         if read.method not in ("read", "scan") or not isinstance(read.key, int):
             return []
         first = next(iter(self._nodes.values()))
-        if not hasattr(self._system, "read_command"):
-            return []
         answer = ask_adapter(self._system, "read_command", first.location, read.key)
+        if answer is None:
+            return []
 
         variables = self._create_variables(self._directory)
         command = " ".join(_quote(word, variables) for word in to_argv(answer))
