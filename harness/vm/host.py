@@ -7,7 +7,7 @@ import re
 import shutil
 import tarfile
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.node_exits import ExitRow
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.profiles import POINT_PROFILES
@@ -40,6 +41,7 @@ from splitbrain.harness.vm.image import checksum, ensure_image
 from splitbrain.harness.vm.survey import Needs, normalize, survey
 
 _REPORT_INTERVAL_S = 10.0
+_SIGILL = "SIGILL"
 _NOT_FOUND = r"(?i)no such file|not found|NotFound|NoSuchFile|cannot (open|find)|unable to access|is not installed"
 
 
@@ -69,7 +71,7 @@ class VirtualMachine:
         path = msgspec.json.encode(str(directory.path))[1:-1]
         results = untrusted.decode(directory.results, outcome.results.replace(mailbox.RUN.encode(), path), Results)
         results = replace(
-            _account_for_missing_files(results, directory.path, outcome.needs),
+            account_for_guest(results, directory.path, outcome.needs),
             digest=_compute_digest(directory),
             versions=outcome.versions,
             version=test.version,
@@ -168,25 +170,53 @@ def _compute_digest(directory: RunDirectory) -> str:
     return digest.text()
 
 
-def _account_for_missing_files(results: Results, run: Path, needs: Needs) -> Results:
-    """Make a failure unknown if it may come from a file that the guest lacks, and warn of other such files."""
+def account_for_guest(results: Results, run: Path, needs: Needs) -> Results:
+    """Make a failure unknown if it may come from something that the guest lacks, and warn of other missing files."""
     logs = [*list_logs(run), *untrusted.node_files(run, CLIENT_LOG)]
-    text = "\n".join([*(log.read_text(errors="replace") for log in logs), *(each.error for each in results.errors)])
-    warning = describe_missing_files(text, needs)
-    checks = {name: check for name, check in results.checks.items() if check.verdict is not Verdict.VALID}
-    doubt = describe_missing_files("\n".join(f"{check.reason}\n{check.detail}" for check in checks.values()), needs)
-    if any("SIGILL" in check.reason for check in checks.values()):
-        doubt = "the guest's processor may lack an instruction; build the program for x86-64-v3"
-    elif results.began_ns is None and not results.faults:  # nothing shows that the system can start in this image
-        doubt = doubt or warning or "if this works with --env local, add what the guest lacks to `extra_files`"
-    elif results.failed_checks.keys() & {"exits", "recovery"}:
-        doubt = doubt or warning
-    if doubt is None:
-        return replace(results, warnings={**results.warnings, "missing files": warning}) if warning else results
-    checks = {name: Check(Verdict.UNKNOWN, f"{check.reason}; {doubt}") for name, check in checks.items()}
-    return replace(
-        results, verdict=Verdict.UNKNOWN, reason=f"{results.reason}; {doubt}", checks={**results.checks, **checks}
-    )
+    texts = [log.read_text(errors="replace") for log in logs]
+    texts += [share.error for share in results.errors]
+    warning = describe_missing_files("\n".join(texts), needs)
+
+    unpassed = {name: check for name, check in results.checks.items() if check.verdict is not Verdict.VALID}
+    doubt = _find_doubt(results, unpassed, warning, needs)
+    if doubt is not None:
+        withdrawn = {name: Check(Verdict.UNKNOWN, f"{check.reason}; {doubt}") for name, check in unpassed.items()}
+        checks = {**results.checks, **withdrawn}
+        return replace(results, verdict=Verdict.UNKNOWN, reason=f"{results.reason}; {doubt}", checks=checks)
+    if warning:
+        return replace(results, warnings={**results.warnings, "missing files": warning})
+    return results
+
+
+def _find_doubt(
+    results: Results, unpassed: Mapping[str, Check], missing_in_logs: str | None, needs: Needs
+) -> str | None:
+    """Return why the guest, and not the system, may be the reason that these checks did not pass; else None."""
+    if any(_involves_illegal_instruction(name, check, results.exits) for name, check in unpassed.items()):
+        return "the guest's processor may lack an instruction; build the program for x86-64-v3"
+
+    # A check quotes the error messages of the nodes and clients that made it fail.
+    quotes = "\n".join(f"{check.reason}\n{check.detail}" for check in unpassed.values())
+    if missing := describe_missing_files(quotes, needs):
+        return missing
+    if results.began_ns is None and not results.faults:  # nothing shows that the system can start in this image
+        return missing_in_logs or "if this works with --env local, add what the guest lacks to `extra_files`"
+    if results.failed_checks.keys() & {"exits", "recovery"}:
+        return missing_in_logs
+    return None
+
+
+def _involves_illegal_instruction(name: str, check: Check, exits: Sequence[ExitRow]) -> bool:
+    """Return whether SIGILL may be why the check with this name did not pass."""
+    if name == "exits":  # an illegal instruction does not excuse an earlier crash of another kind
+        failures = [row for row in exits if row.is_failure]
+        suspects = failures[:1] or exits
+    elif name == "recovery":
+        suspects = exits
+    else:  # the reason may quote a program, such as a node's fatal log line about one of its child processes
+        return _SIGILL in check.reason
+    # A runtime may catch the signal, print its name, and exit in another way.
+    return any(row.signal == _SIGILL or _SIGILL in (row.cause or "") for row in suspects)
 
 
 def describe_missing_files(text: str, needs: Needs) -> str | None:
