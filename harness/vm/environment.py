@@ -31,7 +31,7 @@ class Entrance(msgspec.Struct, frozen=True):
 class GuestEnvironment(LocalEnvironment):
     name: ClassVar[str] = "vm"
     stop_ns: ClassVar[float] = mailbox.NEVER
-    """On the monotonic clock."""
+    """When to stop for an inspection, on the monotonic clock. `mailbox.TIME` says why it is a float."""
 
     @classmethod
     def why_unavailable(cls) -> str | None:
@@ -43,7 +43,8 @@ class GuestEnvironment(LocalEnvironment):
 
     def now_ns(self) -> int:
         """Every event gets its time here, so the history has none from `stop_ns` on."""
-        if self.is_due(now_ns := time.monotonic_ns()):
+        now_ns = time.monotonic_ns()
+        if self.is_due(now_ns):
             os.kill(os.getpid(), signal.SIGSTOP)
         return now_ns - self.origin.monotonic_ns
 

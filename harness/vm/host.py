@@ -43,6 +43,13 @@ from splitbrain.harness.vm.survey import Needs, normalize, survey
 _REPORT_INTERVAL_S = 10.0
 _SIGILL = "SIGILL"
 _NOT_FOUND = r"(?i)no such file|not found|NotFound|NoSuchFile|cannot (open|find)|unable to access|is not installed"
+"""A line about a missing file, such as `open /etc/kv.conf: no such file` or `Unable to access jarfile /opt/kv.jar`."""
+_MISSING_PROGRAM = r"(?m)([\w.+-]+)(?=: (?:command )?not found| is not installed|'\s*$)"
+"""`tar` in `sh: 1: tar: not found`, in `tar is not installed`, and in `No such file or directory: 'tar'`."""
+_ABSOLUTE_PATH = r"(?<![\w./])/[\w./+@-]*\w"
+"""`/etc/kv.conf` in `cannot open /etc/kv.conf.`, but nothing in `data/log`."""
+_MADE_BY_GUEST = r"/(proc|sys|dev|run)/|/tmp$"
+_MAX_LISTED_FILES = 5
 
 
 class _Outcome(NamedTuple):
@@ -65,11 +72,9 @@ class VirtualMachine:
         directory.history.touch()
         if test.profile in POINT_PROFILES:
             say("the store's record of crash points is not used, so that the seed alone decides the run")
+
         outcome = _execute(test, directory.path, say)
-        if not outcome.results:
-            raise EnvironmentFailure("the harness in the guest ended without results")
-        path = msgspec.json.encode(str(directory.path))[1:-1]
-        results = untrusted.decode(directory.results, outcome.results.replace(mailbox.RUN.encode(), path), Results)
+        results = _decode_results(outcome.results, directory)
         results = replace(
             account_for_guest(results, directory.path, outcome.needs),
             digest=_compute_digest(directory),
@@ -87,48 +92,89 @@ class VirtualMachine:
 
     def inspect(self, test: Test, inspection: Inspection, files: Path, say: Say) -> Inspected:
         outcome = _execute(settle_timeouts(test, test.new_system()), files, say, inspection)
-        stopped_ns, status = msgspec.json.decode(outcome.answer) if outcome.answer else (None, None)
+        if not outcome.answer:
+            return Inspected(None, None, outcome.versions)
+        stopped_ns, status = msgspec.json.decode(outcome.answer)
         return Inspected(stopped_ns, status, outcome.versions)
 
 
 VM: Wrapper = VirtualMachine()
 
 
+def _decode_results(encoded: bytes, directory: RunDirectory) -> Results:
+    """Return the guest's results, with the run's directory on this machine in place of that in the guest."""
+    if not encoded:
+        raise EnvironmentFailure("the harness in the guest ended without results")
+    escaped_path = msgspec.json.encode(str(directory.path))[1:-1]  # without the quotes
+    return untrusted.decode(directory.results, encoded.replace(mailbox.RUN.encode(), escaped_path), Results)
+
+
 def _execute(test: Test, files: Path, say: Say, inspection: Inspection | None = None) -> _Outcome:
     """Run the guest, and copy its files. Raises the `UsageError` or `EnvironmentFailure` that ended its harness."""
-    needs = survey(normalized := normalize(test))
+    normalized = normalize(test)
+    needs = survey(normalized)
     image = ensure_image(needs, say)
-    patience_s = test.time_limit_s + 2 * sum(test.timeouts) + test.check_limit_s + estimate_longest_round_s(test.steps)
-    patience_s += sum_check_timeouts(test.system_class)
-    job = mailbox.Job(normalized, needs.directory, needs.variables, patience_s)
+    job = mailbox.Job(normalized, needs.directory, needs.variables, _compute_patience_s(test))
     passed = ", ".join(needs.variables) or "none"
     say(f"{test.name}, seed {test.seed}: {test.time_limit_s:g} s; of the shell's variables, it gets {passed}")
+
     try:
-        with scratch_directory() as scratch, (scratch / "mailbox").open("wb") as box:
-            box.write(mailbox.TIME.pack(inspection.monotonic_ns if inspection else mailbox.NEVER))
-            mailbox.write(box, mailbox.JOB, job)
-            if inspection is not None:
-                _write_inspection(box, inspection, needs)
-            box.flush()
-            shutil.copyfile(image.directory / "snapshot", scratch / "snapshot")  # loading it writes to it
-            with machine.start_guest(image.directory, scratch) as guest:
-                guest.transfer_snapshot("loadvm")
-                said = _follow(guest, files, say)
-            for line in (scratch / "console").read_text(errors="replace").splitlines():
-                say(line)  # what the adapter has printed
-            (saved := scratch / RESULTS).touch()
-            with (scratch / "mailbox").open("rb") as returned:
-                mailbox.unpack(returned, files, {name: scratch / name for name in (DEFINITION, RESULTS, ARTEFACT)})
-            results = saved.read_bytes()
+        with scratch_directory() as scratch:
+            _fill_mailbox(scratch, job, inspection, needs)
+            said = _run_guest(image.directory, scratch, files, say)
+            results = _empty_mailbox(scratch, files)
     except (OSError, ValueError, msgspec.DecodeError) as error:
         raise EnvironmentFailure(f"files cannot be exchanged with the guest: {error}") from None
+
     if problem := said.get("refused") or said.get("failed"):
-        problem = "; ".join(filter(None, [problem, describe_missing_files(problem, needs)]))
+        if missing := describe_missing_files(problem, needs):
+            problem += f"; {missing}"
         raise UsageError(problem) if "refused" in said else EnvironmentFailure(problem)
-    inputs = {"options": checksum(normalized), "working directory": checksum(needs.directory)}
-    # So short a checksum does not give a password away.
-    inputs["variables"] = " ".join([*needs.variables, checksum(needs.variables)[:3]]) if needs.variables else "none"
-    return _Outcome(needs, {**image.versions, **inputs}, said["done"], results)
+    return _Outcome(needs, {**image.versions, **_identify_inputs(job)}, said["done"], results)
+
+
+def _compute_patience_s(test: Test) -> float:
+    """Return a generous bound on how long the history may stay unchanged in a test that does not hang."""
+    limits_s = test.time_limit_s + 2 * sum(test.timeouts) + test.check_limit_s
+    return limits_s + estimate_longest_round_s(test.steps) + sum_check_timeouts(test.system_class)
+
+
+def _identify_inputs(job: mailbox.Job) -> dict[str, str]:
+    """Return checksums of what the run depends on besides its image, so that a replay can say what has changed."""
+    variables = "none"
+    if job.variables:
+        values = checksum(job.variables)[:3]  # so short a checksum does not give a password away
+        variables = " ".join([*job.variables, values])
+    return {"options": checksum(job.test), "working directory": checksum(job.directory), "variables": variables}
+
+
+def _fill_mailbox(scratch: Path, job: mailbox.Job, inspection: Inspection | None, needs: Needs) -> None:
+    stop_ns = inspection.monotonic_ns if inspection else mailbox.NEVER
+    with (scratch / "mailbox").open("wb") as box:
+        box.write(mailbox.TIME.pack(stop_ns))
+        mailbox.write(box, mailbox.JOB, job)
+        if inspection is not None:
+            _write_inspection(box, inspection, needs)
+
+
+def _empty_mailbox(scratch: Path, files: Path) -> bytes:
+    """Copy the guest's files to `files`, except those that the host writes itself. Return its results, if any."""
+    diverted = {name: scratch / name for name in (DEFINITION, RESULTS, ARTEFACT)}
+    diverted[RESULTS].touch()
+    with (scratch / "mailbox").open("rb") as box:
+        mailbox.unpack(box, files, diverted)
+    return diverted[RESULTS].read_bytes()
+
+
+def _run_guest(image: Path, scratch: Path, files: Path, say: Say) -> dict[mailbox.Kind, str]:
+    """Resume the image's snapshot, and wait until the guest is done. Return its first message of each kind."""
+    shutil.copyfile(image / "snapshot", scratch / "snapshot")  # QEMU writes to a snapshot when it loads it
+    with machine.start_guest(image, scratch) as guest:
+        guest.transfer_snapshot("loadvm")
+        said = _follow(guest, files, say)
+    for line in (scratch / "console").read_text(errors="replace").splitlines():
+        say(line)  # what the adapter has printed
+    return said
 
 
 def _follow(guest: machine.Machine, files: Path, say: Say) -> dict[mailbox.Kind, str]:
@@ -136,7 +182,8 @@ def _follow(guest: machine.Machine, files: Path, say: Say) -> dict[mailbox.Kind,
     said: dict[mailbox.Kind, str] = {}
     reported_s = time.monotonic()
     for kind, text in guest.run():
-        said.setdefault(kind, shown := text.replace(mailbox.RUN, str(files)))
+        shown = text.replace(mailbox.RUN, str(files))
+        said.setdefault(kind, shown)
         if kind == "done":
             break
         if kind == "lost":
@@ -150,11 +197,13 @@ def _follow(guest: machine.Machine, files: Path, say: Say) -> dict[mailbox.Kind,
 
 
 def _write_inspection(box: BinaryIO, inspection: Inspection, needs: Needs) -> None:
-    """Write the command and its programs. In the image, they would change the past."""
+    """Write the command and its programs. If those were in the image, they would change the run that is inspected."""
     contents = Contents()
     contents.add_shell(inspection.command, "/")
     contents.complete()
-    mailbox.write(box, mailbox.INSPECTION, (inspection, sorted(contents.program_directories), contents.generated))
+    request = mailbox.InspectionRequest(inspection, sorted(contents.program_directories), contents.generated)
+    mailbox.write(box, mailbox.INSPECTION, request)
+
     box.seek(mailbox.ARCHIVE)
     with tarfile.open(fileobj=box, mode="w|") as archive:
         for path in sorted(contents.paths - {"/", *needs.paths}):
@@ -221,9 +270,15 @@ def _involves_illegal_instruction(name: str, check: Check, exits: Sequence[ExitR
 
 def describe_missing_files(text: str, needs: Needs) -> str | None:
     """Name the files that error messages in the text ask for, and that this machine has but the guest has not."""
-    lines = "\n".join(line for line in text.splitlines() if re.search(_NOT_FOUND, line))
-    bare = re.findall(r"([\w.+-]+)(?=: (?:command )?not found| is not installed|'\s*$)", lines, re.MULTILINE)
-    names = [*re.findall(r"(?<![\w./])/[\w./+@-]*\w", lines), *filter(None, map(shutil.which, bare))]
-    paths = {os.path.realpath(name) for name in names if os.path.exists(name)} - {*needs.paths, *needs.generated}
-    missing = sorted(path for path in paths if not re.match(r"/(proc|sys|dev|run)/|/tmp$", path))
-    return f"the guest lacks {', '.join(missing[:5])}; add that to the adapter's `extra_files`" if missing else None
+    complaints = "\n".join(line for line in text.splitlines() if re.search(_NOT_FOUND, line))
+    paths = re.findall(_ABSOLUTE_PATH, complaints)
+    for program in re.findall(_MISSING_PROGRAM, complaints):
+        if found := shutil.which(program):
+            paths.append(found)
+
+    on_this_machine = {os.path.realpath(path) for path in paths if os.path.exists(path)}
+    in_image = {*needs.paths, *needs.generated}
+    missing = sorted(path for path in on_this_machine - in_image if not re.match(_MADE_BY_GUEST, path))
+    if not missing:
+        return None
+    return f"the guest lacks {', '.join(missing[:_MAX_LISTED_FILES])}; add that to the adapter's `extra_files`"

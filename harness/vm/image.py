@@ -22,7 +22,7 @@ from splitbrain.harness.vm.survey import Needs
 _MODULES = """crc32c_generic nfit nd_pmem erofs overlay ext4 brd fuse bridge veth tcp_diag udp_diag unix_diag nf_tables
     nft_compat iptable_filter ip6table_filter xt_tcpudp xt_mark xt_statistic xt_NFQUEUE xt_TEE nfnetlink_queue
     ipt_REJECT ip6t_REJECT xt_comment xt_conntrack xt_multiport sch_netem sch_tbf"""
-"""What the harness uses, and what custom faults often do. The guest loads none on demand."""
+"""The kernel modules that the harness needs, and that custom faults often do. The guest loads none on demand."""
 
 _INIT = f"""#!/busybox sh
 set -e
@@ -59,9 +59,17 @@ ip link set lo up
 ulimit -n 65536
 export PYTHONHASHSEED=0 HOME=/root LANG=C.UTF-8
 """
+"""The guest's first program. It mounts the image with a writable overlay. `_write_initrd` adds its last line."""
+
 _KEPT_IMAGES = 8
 _MAX_NAMED_FILES = 20
+"""How many files have their own checksums in the results, by which a replay can name the one that has changed."""
 _BOOT_ATTEMPTS = 3
+_PMEM_UNIT_BYTES = 16 << 20
+"""Linux maps persistent memory in units of this size."""
+_DECOMPRESSORS = {".xz": "xzcat", ".zst": "zstdcat", ".gz": "zcat"}
+_MODULE_DEPENDENCIES = rb"(?<![a-z])depends=([\w,-]*)"
+"""A field in a kernel module, such as `depends=mbcache,jbd2`."""
 
 
 class Image(NamedTuple):
@@ -86,18 +94,24 @@ def ensure_image(needs: Needs, say: Say) -> Image:
         "memory": f"{machine.read_megabytes()} MB",
         "harness": checksum([entry for path, entry in entries.items() if path.startswith(package)]),
     }
-    own_first = sorted(needs.named, key=lambda file: file[1].startswith("/usr/"))
-    versions |= {f"file {name}": checksum(entries[path]) for name, path in own_first[:_MAX_NAMED_FILES]}
-    programs = [_identify(os.path.realpath(str(tools.find_program(name)))) for name in tools.PACKAGES]
+    users_files_first = sorted(needs.named, key=lambda file: file.path.startswith("/usr/"))
+    for file in users_files_first[:_MAX_NAMED_FILES]:
+        versions[f"file {file.name}"] = checksum(entries[file.path])
+
+    tool_paths = [os.path.realpath(str(tools.find_program(name))) for name in tools.PACKAGES]
+    programs = [_identify(path) for path in tool_paths]
     key = checksum([versions, entries, needs.generated, needs.search_paths, programs, _identify(kernel)])
     directory = tools.ensure_cached(f"image-{key}", lambda draft: _build(needs, kernel, draft, say))
     return Image(directory, {"image": (directory / "hash").read_text(), **versions})
 
 
 def _identify(path: str | Path) -> object:
+    """Return what an image keeps of the path: a link's target, a file's mode and content, or False for a directory."""
     mode = os.lstat(path).st_mode
+    if stat.S_ISLNK(mode):
+        return os.readlink(path)
     if not stat.S_ISREG(mode):
-        return stat.S_ISLNK(mode) and os.readlink(path)
+        return False
     with open(path, "rb") as file:
         return mode & 0o755, file_digest(file, sha256).hexdigest()
 
@@ -105,22 +119,50 @@ def _identify(path: str | Path) -> object:
 def _build(needs: Needs, kernel: Path, image: Path, say: Say) -> None:
     if not machine.is_deterministic():
         raise UsageError(f"--env vm: QEMU {tools.read_qemu_version()} is not deterministic; {machine.KNOWN_VERSIONS}")
-    for old in sorted(image.parent.glob("image-*"), key=os.path.getmtime)[: 1 - _KEPT_IMAGES]:
-        shutil.rmtree(old.rename(image / "old"))
+    _evict_old_images(image)
+
     say(f"building the guest's image from {len(needs.paths):,} files")
     _write_root(needs, image)
     _write_initrd(needs, kernel, image)
     shutil.copyfile(kernel, image / "kernel")
-    for file in (files := [image / name for name in ("kernel", "initrd", "root")]):
+    files = [image / name for name in ("kernel", "initrd", "root")]
+    for file in files:
         file.chmod(0o600)
-    (image / "hash").write_text(checksum([*map(_identify, files)]))
+    (image / "hash").write_text(checksum([_identify(file) for file in files]))
+
     say("booting it; runs of the same programs will start from a snapshot")
-    if not any(_take_snapshot(image) for _ in range(_BOOT_ATTEMPTS)):
-        raise EnvironmentFailure("this machine was too busy to stop the guest for its snapshot; try again")
+    for _ in range(_BOOT_ATTEMPTS):
+        if _take_snapshot(image):
+            return
+    raise EnvironmentFailure("this machine was too busy to stop the guest for its snapshot; try again")
+
+
+def _evict_old_images(draft: Path) -> None:
+    """Delete the least recently used images, so that the cache has room for the one that is being built."""
+    oldest_first = sorted(draft.parent.glob("image-*"), key=os.path.getmtime)
+    kept_count = _KEPT_IMAGES - 1
+    for old in oldest_first[:-kept_count]:
+        hidden = old.rename(draft / "old")  # so that no run finds a half-deleted image
+        shutil.rmtree(hidden)
 
 
 def _write_root(needs: Needs, image: Path) -> None:
-    (stage := image / "stage").mkdir()
+    """Write the root file system. The same files give the same bytes."""
+    stage = image / "stage"
+    stage.mkdir()
+    _copy_files(needs, stage)
+    _compile_python(needs, stage)
+    _undo_umask(stage)
+
+    root = image / "root"
+    # These fix the time, the UUID and the owner, and leave out extended attributes.
+    reproducible = ["-T1700000000", "-U00000000-0000-0000-0000-000000000001", "--all-root", "-x-1"]
+    tools.call(*tools.command("mkfs.erofs"), *reproducible, "--quiet", root, stage)
+    os.truncate(root, _round_up(root.stat().st_size, _PMEM_UNIT_BYTES))
+    shutil.rmtree(stage)
+
+
+def _copy_files(needs: Needs, stage: Path) -> None:
     for path in needs.paths:
         copy = Path(f"{stage}{path}")
         mode = os.lstat(path).st_mode
@@ -130,54 +172,81 @@ def _write_root(needs: Needs, image: Path) -> None:
             shutil.copyfile(path, copy, follow_symlinks=False)
         if stat.S_ISREG(mode):
             copy.chmod(mode & 0o755)
+
     for path, text in needs.generated.items():
-        (copy := Path(f"{stage}{path}")).unlink(missing_ok=True)  # a link would lead out of the stage
+        copy = Path(f"{stage}{path}")
+        copy.unlink(missing_ok=True)  # a link would lead out of the stage
         copy.write_text(text)
         copy.chmod(0o755)
+
+
+def _compile_python(needs: Needs, stage: Path) -> None:
     # All files get the same time, so ordinary bytecode would be stale. Some files are not meant to compile.
     script = (
-        "import compileall as c; c.compile_dir('.', quiet=2, invalidation_mode=c.py_compile.PycInvalidationMode(3))"
+        "import compileall, py_compile; "
+        "compileall.compile_dir('.', quiet=2, invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH)"
     )
     for python in needs.pythons:
         tools.call(python, "-S", "-c", script, cwd=stage, env={"PYTHONHASHSEED": "0", **needs.search_paths})
-    for directory, _, names in os.walk(stage):  # whatever the umask is
-        for path in [directory, *(f"{directory}/{name}" for name in names if name.endswith(".pyc"))]:
+
+
+def _undo_umask(stage: Path) -> None:
+    """Give directories and bytecode the same mode whatever the user's umask is."""
+    for directory, _, names in os.walk(stage):
+        bytecode = [f"{directory}/{name}" for name in names if name.endswith(".pyc")]
+        for path in [directory, *bytecode]:
             os.chmod(path, 0o755)
-    fixed = ["-T1700000000", "-U00000000-0000-0000-0000-000000000001", "--all-root", "-x-1", "--quiet"]
-    tools.call(*tools.command("mkfs.erofs"), *fixed, root := image / "root", stage)
-    os.truncate(root, -(-root.stat().st_size >> 24) << 24)  # Linux maps persistent memory in units of 16 MB
-    shutil.rmtree(stage)
+
+
+def _round_up(size: int, unit: int) -> int:
+    return (size + unit - 1) // unit * unit
 
 
 def _write_initrd(needs: Needs, kernel: Path, image: Path) -> None:
-    """Write a cpio archive without times or owners."""
-    guest = [*map("=".join, needs.search_paths.items()), find_interpreter(), "-P", "-m", f"{__package__}.guest"]
+    """Write the archive from which the guest boots: `_INIT`, a shell, and the kernel modules."""
+    assignments = [f"{name}={value}" for name, value in needs.search_paths.items()]
+    guest = [*assignments, find_interpreter(), "-P", "-m", f"{__package__}.guest"]
     files = {
         "init": f"{_INIT}exec switch_root /new /usr/bin/env {shlex.join(guest)}\n".encode(),
         "busybox": Path(str(tools.find_program("busybox"))).read_bytes(),
-        **{f"{number:02}-{name}.ko": code for number, (name, code) in enumerate(_read_modules(kernel).items())},
-        "TRAILER!!!": b"",
     }
+    for number, (name, code) in enumerate(_read_modules(kernel).items()):
+        files[f"{number:02}-{name}.ko"] = code  # `_INIT` loads them in the order of their names
+    files["TRAILER!!!"] = b""  # this name ends a cpio archive
+
     with (image / "initrd").open("wb") as archive:
         for inode, (name, data) in enumerate(files.items(), 1):
-            fields = (inode, stat.S_IFREG | 0o755, 0, 0, 1, 0, len(data), 0, 0, 0, 0, len(name) + 1, 0)
-            for part in (b"070701" + b"".join(b"%08x" % field for field in fields) + name.encode() + b"\0", data):
-                archive.write(part + bytes(-len(part) % 4))
+            archive.write(_encode_cpio_entry(inode, name, data))
+
+
+def _encode_cpio_entry(inode: int, name: str, data: bytes) -> bytes:
+    """Return an executable file without a time or an owner, in cpio's format `newc`."""
+    fields = {
+        "inode": inode, "mode": stat.S_IFREG | 0o755, "uid": 0, "gid": 0, "links": 1, "mtime": 0, "size": len(data),
+        "major": 0, "minor": 0, "special_major": 0, "special_minor": 0, "name_size": len(name) + 1, "checksum": 0,
+    }  # fmt: skip
+    magic = "070701"
+    numbers = "".join(f"{value:08x}" for value in fields.values())
+    header = f"{magic}{numbers}{name}\0".encode()
+    return b"".join(part.ljust(_round_up(len(part), 4), b"\0") for part in (header, data))
 
 
 def _read_modules(kernel: Path) -> dict[str, bytes]:
     """Return those of `_MODULES` that are not built in, each after those that it depends on."""
     installed = Path(str(tools.find_modules(kernel))).rglob("*.ko*")
+    # The kernel does not distinguish `-` from `_` in the name of a module.
     files = {file.name.partition(".")[0].replace("-", "_"): file for file in installed}
-    modules = dict[str, bytes]()
+    modules: dict[str, bytes] = {}
 
     def visit(name: str) -> None:
-        if name in files and name not in modules:
-            unpack = {".xz": "xzcat", ".zst": "zstdcat", ".gz": "zcat"}.get(files[name].suffix, "cat")
-            code = tools.call(unpack, files[name])
-            for other in b",".join(re.findall(rb"(?<![a-z])depends=([\w,-]*)", code)).split(b","):
-                visit(other.decode().replace("-", "_"))
-            modules[name] = code
+        if name not in files or name in modules:
+            return
+        file = files[name]
+        code = tools.call(_DECOMPRESSORS.get(file.suffix, "cat"), file)
+        for dependencies in re.findall(_MODULE_DEPENDENCIES, code):
+            for dependency in dependencies.decode().split(","):
+                visit(dependency.replace("-", "_"))
+        modules[name] = code
 
     for name in _MODULES.split():
         visit(name)
@@ -190,9 +259,12 @@ def _take_snapshot(image: Path) -> bool:
         (scratch / "mailbox").touch()
         tools.call(*tools.command("qemu-img"), "create", "-f", "qcow2", scratch / "snapshot", "1M")
         with machine.start_guest(image, scratch) as guest:
-            next(message for message in guest.run() if message[0] == "booted")
+            for kind, _ in guest.run():
+                if kind == "booted":
+                    break
             guest.ask("stop")
-            if not (scratch / "messages").read_bytes().rstrip().endswith(b'["booted",""]'):
+            messages = (scratch / "messages").read_bytes()
+            if not messages.rstrip().endswith(b'["booted",""]'):  # the guest has already gone on
                 return False
             guest.transfer_snapshot("savevm")
         shutil.move(scratch / "snapshot", image)

@@ -41,6 +41,8 @@ _KERNEL_OPTIONS = (
 )
 """With `norandmaps`, QEMU need not translate a program again for each of its processes."""
 _MEMORY_VARIABLE = "SPLITBRAIN_VM_MEGABYTES"
+_MAPPED_MEGABYTES = 32 << 10
+"""The address space beyond the guest's memory, into which the image and the mailbox are mapped."""
 _POLL_S = 0.01
 
 
@@ -104,14 +106,19 @@ class Machine:
         raise self._explain(f"the virtual machine hangs: it has been silent for {deadline.missed_s:g} s")
 
     def _explain(self, problem: str) -> EnvironmentFailure:
+        """Return the failure for a problem, with what the console says about its cause."""
         text = (self._directory / "console").read_text(errors="replace")
         if "Out of memory" in text:
             return EnvironmentFailure(f"the guest's {read_megabytes()} MB of memory are full; raise {_MEMORY_VARIABLE}")
-        lines = re.sub(r"(?s)(Kernel panic[^\n]*).*", r"\1", text).strip().splitlines()[-3:]
-        return EnvironmentFailure(f"{problem}; its last output: {short(' / '.join(lines), 600)}" if lines else problem)
+
+        without_stack_trace = re.sub(r"(?s)(Kernel panic[^\n]*).*", r"\1", text)
+        if last_lines := without_stack_trace.strip().splitlines()[-3:]:
+            problem += f"; its last output: {short(' / '.join(last_lines), 600)}"
+        return EnvironmentFailure(problem)
 
 
 def read_megabytes() -> int:
+    """Return the size of the guest's memory. Raises `UsageError`."""
     text = os.environ.get(_MEMORY_VARIABLE) or "3072"
     if not re.fullmatch(r"[1-9][0-9]{3,5}", text):
         raise UsageError(f"{_MEMORY_VARIABLE}={short(text)}: must be from 1000 to 999999")
@@ -120,19 +127,31 @@ def read_megabytes() -> int:
 
 @contextmanager
 def _start(directory: Path, options: Sequence[str], clock: str = CLOCK) -> Iterator[Machine]:
+    """Yield a paused QEMU with these further options, and kill it afterwards."""
     ours, theirs = socket.socketpair()
-    command, keywords = tether([
-        *tools.command(tools.QEMU), "-nodefaults", "-no-user-config", "-display", "none", "-nic", "none", "-S",
-        "-no-reboot", "-machine", "pc-i440fx-7.2,nvdimm=on,smm=off,vmport=off,i8042=off,hpet=off", "-cpu", _CPU,
-        "-accel", "tcg,thread=single,tb-size=1024", "-icount", clock, "-rtc", "clock=vm,base=2027-01-01T00:00:00",
-        "-seed", "1", "-chardev", f"socket,id=qmp,fd={theirs.fileno()}", "-mon", "qmp,mode=control", *options,
-    ])  # fmt: skip
+    common_options = [
+        "-nodefaults", "-no-user-config", "-display", "none", "-nic", "none",
+        "-S",  # wait for the command `cont`
+        "-no-reboot",  # exit when the kernel panics
+        "-machine", "pc-i440fx-7.2,nvdimm=on,smm=off,vmport=off,i8042=off,hpet=off",
+        "-cpu", _CPU,
+        "-accel", "tcg,thread=single,tb-size=1024",
+        # Neither the time nor random numbers come from the host.
+        "-icount", clock,
+        "-rtc", "clock=vm,base=2027-01-01T00:00:00",
+        "-seed", "1",
+        # The monitor, to which `Machine.ask` talks.
+        "-chardev", f"socket,id=qmp,fd={theirs.fileno()}",
+        "-mon", "qmp,mode=control",
+    ]  # fmt: skip
+    command, keywords = tether([*tools.command(tools.QEMU), *common_options, *options])
     keywords["pass_fds"].append(theirs.fileno())
     with theirs, (directory / "console").open("ab") as log:
         process = subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **keywords)
     try:
         ours.settimeout(SILENCE_S)
-        (machine := Machine(process, ours, directory)).ask("qmp_capabilities")
+        machine = Machine(process, ours, directory)
+        machine.ask("qmp_capabilities")  # the protocol's handshake
         yield machine
     finally:
         kill_group(process.pid)
@@ -145,14 +164,21 @@ def start_guest(image: Path, directory: Path) -> Iterator[Machine]:
     """Yield a paused machine. `directory` has the files `snapshot` and `mailbox`, which alone the guest can change."""
     (directory / "image").symlink_to(image)
     os.truncate(directory / "mailbox", mailbox.SIZE)
-    root = f"mem-path=image/root,size={(image / 'root').stat().st_size},readonly=on"
+    root_size = (image / "root").stat().st_size
+    megabytes = read_megabytes()
     options = [
-        "-m", f"{read_megabytes()}M,slots=2,maxmem={read_megabytes() + (32 << 10)}M",
+        "-m", f"{megabytes}M,slots=2,maxmem={megabytes + _MAPPED_MEGABYTES}M",
         "-kernel", "image/kernel", "-initrd", "image/initrd", "-append", _KERNEL_OPTIONS,
-        "-object", f"memory-backend-file,id=root,share=on,{root}", "-device", "nvdimm,memdev=root,unarmed=on",
+        # The image and the mailbox are persistent memory, because the timing of a disk would depend on the host.
+        "-object", f"memory-backend-file,id=root,share=on,mem-path=image/root,size={root_size},readonly=on",
+        "-device", "nvdimm,memdev=root,unarmed=on",
         "-object", f"memory-backend-file,id=mailbox,share=on,mem-path=mailbox,size={mailbox.SIZE}",
-        "-device", "nvdimm,memdev=mailbox", "-drive", "if=none,format=qcow2,file=snapshot,cache=unsafe",
-        "-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console", "-serial", "file:messages",
+        "-device", "nvdimm,memdev=mailbox",
+        # This drive only stores the snapshot. The guest does not see it.
+        "-drive", "if=none,format=qcow2,file=snapshot,cache=unsafe",
+        # The guest's ttyS0 and ttyS1.
+        "-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console",
+        "-serial", "file:messages",
     ]  # fmt: skip
     with _start(directory, options) as machine:
         yield machine
@@ -178,15 +204,16 @@ def is_deterministic(clock: str = CLOCK) -> bool:
 
 
 def _time_naps(clock: str) -> bytes:
+    """Run `_NAP_FIRMWARE`, and return one byte of the time at which each nap ended."""
     with scratch_directory() as directory:
-        reset_vector = bytes.fromhex("ea000000f0").ljust(16)  # jump to the beginning
+        # The processor starts in the last 16 bytes of the 64 KB, which jump to the beginning.
+        reset_vector = bytes.fromhex("ea000000f0").ljust(16)
         (directory / "firmware").write_bytes(_NAP_FIRMWARE.ljust(0xFFF0) + reset_vector)
-        with _start(
-            directory, ["-cpu", "qemu64,-apic", "-bios", "./firmware", "-debugcon", "file:naps"], clock
-        ) as machine:
+        options = ["-cpu", "qemu64,-apic", "-bios", "./firmware", "-debugcon", "file:naps"]
+        with _start(directory, options, clock) as machine:
             deadline = machine.create_deadline()
             while (directory / "naps").stat().st_size < _NAPS:
                 if deadline.has_passed():
                     raise EnvironmentFailure(f"QEMU did not finish the test of its clock in {deadline.missed_s:g} s")
-                machine.ask("cont")
+                machine.ask("cont")  # repeating this keeps QEMU's main loop busy
         return (directory / "naps").read_bytes()

@@ -10,14 +10,19 @@ import os
 import struct
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import BinaryIO, Literal
+from typing import BinaryIO, Literal, NamedTuple
 
 import msgspec
 
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.run.wrapper import Inspection
 
-STOP_TIME, JOB, INSPECTION, ARCHIVE, SIZE = 0, 1 << 12, 60 << 20, 64 << 20, 1 << 30
-"""Offsets in the mailbox. The archive brings the programs of an inspection, and then takes the guest's files."""
+# The offsets of the mailbox's parts. It begins with the `TIME` at which to stop for an inspection.
+JOB = 4 << 10
+INSPECTION = 60 << 20
+ARCHIVE = 64 << 20
+"""This part brings the programs of an inspection, and then takes the guest's files."""
+SIZE = 1 << 30
 
 TIME = struct.Struct("d")
 """A float, because it takes the same instructions to read and compare whatever its value is. Integers do not."""
@@ -38,7 +43,24 @@ class Job(msgspec.Struct, frozen=True):
     patience_s: float
 
 
-Kind = Literal["booted", "started", "progress", "notice", "refused", "failed", "lost", "done"]
+class InspectionRequest(NamedTuple):
+    """An inspection, and what its command needs besides the archive; see `Contents`."""
+
+    inspection: Inspection
+    program_directories: list[str]
+    generated: dict[str, str]
+
+
+Kind = Literal[
+    "booted",  # the snapshot may be taken
+    "started",  # it is too late for the snapshot
+    "progress",  # a sign of life, with the seconds since the test began
+    "notice",  # a line for the user
+    "refused",  # a `UsageError`
+    "failed",  # an `EnvironmentFailure`
+    "lost",  # the guest's files could not be packed
+    "done",  # the files are in the mailbox
+]
 Message = tuple[Kind, str]
 
 
@@ -53,7 +75,10 @@ def read(mailbox: BinaryIO, offset: int) -> bytes:
 
 
 class _Chunk(msgspec.Struct, array_like=True):
-    """A part of a file of that `size`, which is None for a directory. `length` bytes follow this header."""
+    """The header of a part of a file, which `length` bytes follow. `size` is the whole file's; None for a directory.
+
+    The first chunk of each file is empty, and creates it. An empty line follows the last chunk of the archive.
+    """
 
     name: bytes
     size: int | None
@@ -65,35 +90,53 @@ def pack(mailbox: BinaryIO, directory: Path) -> None:
     """Write the directories and regular files. Unlike tar, this skips the space that a log has only reserved."""
     mailbox.seek(ARCHIVE)
     for path in sorted(directory.rglob("*")):
-        if not path.is_symlink() and (path.is_dir() or path.is_file()):
-            name = bytes(path.relative_to(directory))
-            size = path.stat().st_size if path.is_file() else None
-            mailbox.write(msgspec.json.encode(_Chunk(name, size)) + b"\n")
-            for offset, data in _read_data(path) if size else ():
-                mailbox.write(msgspec.json.encode(_Chunk(name, size, offset, len(data))) + b"\n" + data)
+        if path.is_symlink():
+            continue
+        name = bytes(path.relative_to(directory))
+        if path.is_dir():
+            _write_chunk(mailbox, _Chunk(name, size=None))
+        elif path.is_file():
+            _pack_file(mailbox, name, path)
     mailbox.write(b"\n")
     mailbox.flush()
 
 
+def _pack_file(mailbox: BinaryIO, name: bytes, path: Path) -> None:
+    size = path.stat().st_size
+    _write_chunk(mailbox, _Chunk(name, size))
+    if size > 0:
+        for offset, data in _read_data(path):
+            _write_chunk(mailbox, _Chunk(name, size, offset, len(data)), data)
+
+
+def _write_chunk(mailbox: BinaryIO, chunk: _Chunk, data: bytes = b"") -> None:
+    mailbox.write(msgspec.json.encode(chunk) + b"\n" + data)
+
+
 def _read_data(path: Path) -> Iterator[tuple[int, bytes]]:
+    """Yield the parts of the file with their offsets, skipping its holes."""
     with path.open("rb", buffering=0) as file:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)  # what is read ahead would count as data
         while True:
             try:
                 start = file.seek(file.tell(), os.SEEK_DATA)
             except OSError as error:
-                if error.errno == errno.ENXIO:
+                if error.errno == errno.ENXIO:  # no more data follows
                     return
                 raise
             yield start, file.read(_CHUNK_BYTES)
 
 
 def unpack(mailbox: BinaryIO, directory: Path, diverted: Mapping[str, Path]) -> None:
-    """Create what `pack` wrote below the directory, or where it is `diverted` to. Raises OSError or ValueError."""
+    """Create what `pack` wrote, below the directory. Raises OSError or ValueError.
+
+    `diverted` gives other places for the files with some names.
+    """
     mailbox.seek(ARCHIVE)
     while (line := mailbox.readline(_CHUNK_BYTES)) != b"\n":
         chunk = msgspec.json.decode(line, type=_Chunk)
-        if (name := Path(os.fsdecode(chunk.name))).is_absolute() or ".." in name.parts:
+        name = Path(os.fsdecode(chunk.name))
+        if name.is_absolute() or ".." in name.parts:
             raise ValueError(f"{name} is outside the run")
         path = diverted.get(str(name), directory / name)
         if chunk.size is None:

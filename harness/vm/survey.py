@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from inspect import getfile
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -51,21 +51,33 @@ _BASE_FILES = (
     *(f"{lib}/{name}" for lib in ("/usr/lib*", "/usr/lib/x86_64-*") for name in ("xtables", "libgcc_s.so.1")),
 )
 _SESSION_VARIABLES = r"_|(OLD)?PWD|HOME|USER|LOGNAME|HOSTNAME|SHELL|SHLVL|TERM|TMPDIR|LANG|SPLITBRAIN_\w+|PYTEST_\w+"
+"""Variables such as `PWD` and `PYTEST_CURRENT_TEST`. They would make a run depend on the session that starts it."""
+_POSSIBLE_VARIABLE = r"""(?:["']|\$\{?)(\w+)"""
+"""`MODE` in `$MODE`, `${MODE}` and `os.environ["MODE"]`."""
 _SEARCH_PATHS = ("PYTHONPATH", "LD_LIBRARY_PATH")
 _TIMEOUT_S = 300.0
 
 
+class NamedFile(NamedTuple):
+    """A program or a source: the name by which the test uses it, and its real path."""
+
+    name: str
+    path: str
+
+
 class Needs(msgspec.Struct, frozen=True):
-    """See `Contents`. The harness starts in `directory`. It gets the `search_paths`, and `variables` of the shell."""
+    """What a test needs in the guest. The first four fields are explained in `Contents`."""
 
     paths: list[str]
     generated: dict[str, str]
-    named: list[tuple[str, str]]
-    """The name by which each is called, and its real path."""
+    named: list[NamedFile]
     pythons: list[str]
     search_paths: dict[str, str]
+    """Variables such as `PATH`, with which the guest boots."""
     variables: dict[str, str]
+    """The shell's other variables that the test seems to use."""
     directory: str = "/"
+    """The working directory of the harness."""
 
 
 def normalize(test: Test) -> Test:
@@ -77,22 +89,28 @@ def normalize(test: Test) -> Test:
 
 
 def _locate(registry: OpenRegistry[Any], name: str) -> str:
+    """Return a name such as `kv.py` in its full form, `/home/me/kv.py:Kv`. A name without a file stays as it is."""
     file, colon, attribute = registry.equivalent_names(name)[0].partition(":")
     return f"{Path(file).resolve()}{colon}{attribute}" if file.endswith(".py") else name
 
 
 def survey(test: Test) -> Needs:
-    """Return the needs of a normalized test, which keeps this directory only if that matters. Raises `UsageError`."""
-    here = _survey_in(test, Path.cwd())
+    """Return the needs of a normalized test. Raises `UsageError`.
+
+    The guest gets this working directory only if the test seems to depend on it, so that other tests replay anywhere.
+    """
+    needs = _survey_in(test, Path.cwd())
     is_built_in = test.system in SYSTEMS and test.workload in WORKLOADS and not test.client
+    if is_built_in:
+        return needs
     with suppress(UsageError):
-        if is_built_in or here == _survey_in(test, None):
-            return here
-    return replace(here, directory=str(Path.cwd()))
+        if needs == _survey_in(test, directory=None):
+            return needs
+    return replace(needs, directory=str(Path.cwd()))
 
 
 def _survey_in(test: Test, directory: Path | None) -> Needs:
-    """Survey with that working directory, or else with an empty one."""
+    """Call `_collect` in a new process with this working directory; for None, with an empty one."""
     with scratch_directory() as scratch:
         command = [find_interpreter(), "-P", "-m", __name__, str(scratch.resolve())]
         try:
@@ -107,7 +125,8 @@ def _survey_in(test: Test, directory: Path | None) -> Needs:
             )
         except subprocess.CalledProcessError as error:
             last_line = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            raise UsageError(last_line.split(": ", 1)[-1]) from None
+            message = last_line.split(": ", 1)[-1]  # a traceback ends with `ExceptionClass: message`
+            raise UsageError(message) from None
         except subprocess.TimeoutExpired:
             raise UsageError(f"--system {test.system}: it did not describe its nodes in {_TIMEOUT_S:g} s") from None
         return msgspec.json.decode((scratch / "needs.json").read_bytes(), type=Needs)
@@ -198,62 +217,98 @@ def _add_extra_files(contents: Contents, system: System) -> None:
     entries = system.extra_files
     if not isinstance(entries, list | tuple) or not all(isinstance(entry, str | Path) and entry for entry in entries):
         raise UsageError(f"{where} must be a list of paths, not {short(repr(entries))}")
+
+    # The paths are relative to the file of the class that lists them, which may be a base of the adapter.
     owner = next(cls for cls in type(system).__mro__ if "extra_files" in vars(cls))
-    home = Path(getfile(type(system) if owner is System else owner)).parent
+    if owner is System:  # the instance has set the attribute
+        owner = type(system)
+    home = Path(getfile(owner)).parent
+
     for entry in entries:
-        pattern = home / os.path.expanduser(entry)
-        if not (matches := [str(pattern)] if os.path.exists(pattern) else glob.glob(str(pattern), recursive=True)):
-            if not shutil.which(entry):
-                raise UsageError(f"{where}: {pattern} does not exist; build or install it, or remove the entry")
+        pattern = str(home / os.path.expanduser(entry))
+        matches = [pattern] if os.path.exists(pattern) else glob.glob(pattern, recursive=True)
+        if matches:
+            for match in matches:
+                _add_extra_tree(contents, Path(match), where)
+        elif shutil.which(entry):
             contents.add_program(str(entry), "/")
-        for match in map(Path, matches):
-            if Path.home().is_relative_to(match.resolve()):
-                raise UsageError(f"{where}: {match} would copy your home directory; name only what the test needs")
-            for path in walk(match):
-                if contents.add(path) is None and path == match:
-                    raise UsageError(f"{where}: {path} cannot be copied; name a readable file or directory")
-                contents.add_program(str(path), "/")
+        else:
+            raise UsageError(f"{where}: {pattern} does not exist; build or install it, or remove the entry")
+
+
+def _add_extra_tree(contents: Contents, root: Path, where: str) -> None:
+    """Add a file or a directory of `extra_files`, and what the programs in it need. `where` begins error messages."""
+    if Path.home().is_relative_to(root.resolve()):
+        raise UsageError(f"{where}: {root} would copy your home directory; name only what the test needs")
+    for path in walk(root):
+        added = contents.add(path)
+        if added is None and path == root:
+            raise UsageError(f"{where}: {path} cannot be copied; name a readable file or directory")
+        contents.add_program(str(path), "/")
 
 
 def _summarize(contents: Contents, scratch: str) -> Needs:
-    paths = {path for path in contents.paths if not path.startswith(scratch)}
-    for parent in map(str, Path(scratch).parents):  # these vary with TMPDIR
-        if not any(path.startswith(f"{parent}/") for path in paths):
-            paths.discard(parent)
+    paths = _without_scratch(contents.paths, scratch)
+    named = {NamedFile(os.path.basename(path), os.path.realpath(path)) for path in contents.named}
     text = "\n".join(contents.texts)
-    used = sorted({*re.findall(r"""(?:["']|\$\{?)(\w+)""", text)} & {*os.environ} - {"PATH", *_SEARCH_PATHS})
+    # A command may name an account, and Debian names the account of a server like its files.
+    possible_accounts = {*re.findall(r"[\w-]+", text), *map(os.path.basename, paths)}
     return Needs(
         paths=sorted(paths),
-        # Debian names the account of a server like its files.
-        generated=contents.generated | _write_accounts({*re.findall(r"[\w-]+", text), *map(os.path.basename, paths)}),
-        named=sorted(
-            {(os.path.basename(path), real) for path in contents.named if (real := os.path.realpath(path)) in paths}
-        ),
+        generated=contents.generated | _format_accounts(possible_accounts),
+        named=sorted(file for file in named if file.path in paths),
         pythons=sorted(contents.pythons),
-        search_paths=_trim_search_paths(paths, contents.program_directories - {*SYSTEM_PATH.split(":")}),
-        variables={name: os.environ[name] for name in used if not re.fullmatch(_SESSION_VARIABLES, name)},
+        search_paths=_trim_search_paths(paths, contents.program_directories),
+        variables=_select_variables(text),
     )
 
 
-def _write_accounts(names: set[str]) -> dict[str, str]:
+def _without_scratch(paths: set[str], scratch: str) -> set[str]:
+    """Leave out the temporary directory, and those of its parents that hold nothing else. They vary with TMPDIR."""
+    kept = {path for path in paths if not path.startswith(scratch)}
+    for parent in map(str, Path(scratch).parents):
+        if not any(path.startswith(f"{parent}/") for path in kept):
+            kept.discard(parent)
+    return kept
+
+
+def _select_variables(code: str) -> dict[str, str]:
+    """Return the shell's variables that the code seems to use, apart from search paths and those of the session."""
+    mentioned = set(re.findall(_POSSIBLE_VARIABLE, code)) - {"PATH", *_SEARCH_PATHS}
+    names = sorted(mentioned.intersection(os.environ))
+    return {name: os.environ[name] for name in names if not re.fullmatch(_SESSION_VARIABLES, name)}
+
+
+def _format_accounts(names: set[str]) -> dict[str, str]:
+    """Return the guest's /etc/passwd and /etc/group, with root, nobody, and this machine's users of these names."""
     users = [user for user in pwd.getpwall() if user.pw_name in names or user.pw_name in ("root", "nobody")]
-    groups = [group for group in grp.getgrall() if any(group.gr_gid == user.pw_gid for user in users)]
-    return {
-        "/etc/passwd": "".join(f"{u.pw_name}:x:{u.pw_uid}:{u.pw_gid}::{u.pw_dir}:/bin/sh\n" for u in users),
-        "/etc/group": "".join(f"{group.gr_name}:x:{group.gr_gid}:\n" for group in groups),
-    }
+    group_ids = {user.pw_gid for user in users}
+    user_lines = [f"{user.pw_name}:x:{user.pw_uid}:{user.pw_gid}::{user.pw_dir}:/bin/sh\n" for user in users]
+    group_lines = [f"{group.gr_name}:x:{group.gr_gid}:\n" for group in grp.getgrall() if group.gr_gid in group_ids]
+    return {"/etc/passwd": "".join(user_lines), "/etc/group": "".join(group_lines)}
 
 
 def _trim_search_paths(paths: set[str], program_directories: set[str]) -> dict[str, str]:
-    """Keep only the entries that the test uses, so that another shell gives the same run."""
-    entries = {name: [each for each in _split(name) if os.path.realpath(each) in paths] for name in _SEARCH_PATHS}
-    entries["PATH"] = [*(each for each in _split("PATH") if each in program_directories), SYSTEM_PATH]
-    entries["PYTHONUSERBASE"] = [site.getuserbase()] if site.USER_SITE in paths else []
-    return {name: ":".join(values) for name, values in entries.items() if values}
+    """Return the search paths with only the entries that the test uses, so that another shell gives the same run."""
+    variables = {}
+    for name in _SEARCH_PATHS:
+        used = [entry for entry in _split_search_path(name) if os.path.realpath(entry) in paths]
+        if used:
+            variables[name] = ":".join(used)
+
+    own_directories = program_directories - set(SYSTEM_PATH.split(":"))
+    used = [entry for entry in _split_search_path("PATH") if entry in own_directories]
+    variables["PATH"] = ":".join([*used, SYSTEM_PATH])
+
+    if site.USER_SITE in paths:  # the guest has another home directory
+        variables["PYTHONUSERBASE"] = site.getuserbase()
+    return variables
 
 
-def _split(variable: str) -> list[str]:
-    return list(dict.fromkeys(os.path.abspath(each) for each in os.environ.get(variable, "").split(":") if each))
+def _split_search_path(variable: str) -> list[str]:
+    """Return the variable's distinct entries in order, as absolute paths."""
+    entries = filter(None, os.environ.get(variable, "").split(":"))
+    return list(dict.fromkeys(map(os.path.abspath, entries)))
 
 
 if __name__ == "__main__":

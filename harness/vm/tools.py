@@ -24,8 +24,10 @@ SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 KERNEL_VARIABLE = "SPLITBRAIN_VM_KERNEL"
 KERNEL_HINT = f"set {KERNEL_VARIABLE} to a readable ROOT/boot/vmlinuz-VERSION that has ROOT/lib/modules/VERSION"
 PACKAGES = {QEMU: "qemu-system-x86", "qemu-img": "qemu-utils", "mkfs.erofs": "erofs-utils", "busybox": "busybox-static"}
+"""The programs that build and run an image, each with its Debian package."""
 _KERNEL_PACKAGE = "linux-image-cloud-amd64"
 _COPIED_PROGRAMS = {"iptables": "iptables", "nsenter": "util-linux", "mke2fs": "e2fsprogs", "tar": "tar"}
+"""The same for programs that the guest gets from this machine, which must therefore be installed."""
 _TIMEOUT_S = 900.0
 
 
@@ -36,21 +38,27 @@ def cache_directory() -> Path:
 def ensure_cached(name: str, build: Callable[[Path], None]) -> Path:
     """Return a directory of the cache, which `build` fills if it is new. Parallel runs wait for one of them."""
     path = cache_directory() / name
-    draft = cache_directory() / "draft"
     try:
         if not path.exists():
-            path.parent.mkdir(0o700, parents=True, exist_ok=True)
-            with (path.parent / "lock").open("w") as lock:
-                fcntl.flock(lock, fcntl.LOCK_EX)  # each step of its holder has a timeout
-                shutil.rmtree(draft, ignore_errors=True)
-                if not path.exists():
-                    draft.mkdir()
-                    build(draft)
-                    draft.rename(path)
-        os.utime(path)
+            _build_once(path, build)
+        os.utime(path)  # the least recently used images are evicted
     except OSError as error:
         raise UsageError(f"--env vm: {path} cannot be built: {error}; XDG_CACHE_HOME can name another place") from None
     return path
+
+
+def _build_once(path: Path, build: Callable[[Path], None]) -> None:
+    """Create the directory atomically, unless another process does so first."""
+    cache = path.parent
+    cache.mkdir(0o700, parents=True, exist_ok=True)
+    with (cache / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # this ends, because each step of the lock's holder has a timeout
+        draft = cache / "draft"
+        shutil.rmtree(draft, ignore_errors=True)  # a failed build leaves one
+        if not path.exists():
+            draft.mkdir()
+            build(draft)
+            draft.rename(path)
 
 
 def call(*command: str | Path, cwd: Path | None = None, env: Mapping[str, str] | None = None) -> bytes:
@@ -58,8 +66,9 @@ def call(*command: str | Path, cwd: Path | None = None, env: Mapping[str, str] |
     try:
         done = run_patiently(command, _TIMEOUT_S, check=True, cwd=cwd, env=env)
     except (subprocess.SubprocessError, OSError) as error:
-        reason = (getattr(error, "stderr", None) or b"").decode(errors="replace").strip().rpartition("\n")[2]
-        raise EnvironmentFailure(f"{Path(command[0]).name} failed: {short(reason or str(error), 300)}") from None
+        stderr = getattr(error, "stderr", None) or b""
+        last_line = stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise EnvironmentFailure(f"{Path(command[0]).name} failed: {short(last_line or str(error), 300)}") from None
     return bytes(done.stdout)
 
 
@@ -67,8 +76,14 @@ def find_program(name: str) -> str | None:
     """Return the path of one of `PACKAGES`. An unpacked one comes first, so that an upgrade does not change replays."""
     root = cache_directory() / "tools"
     path = shutil.which(name, path=f"{root}/usr/bin:{root}/bin:{os.environ.get('PATH', '')}:{SYSTEM_PATH}")
-    needs_libraries = name == "busybox" and path and b"/ld-linux" in Path(path).read_bytes()[:4096]
-    return None if needs_libraries else path  # it runs before the image is mounted
+    if name == "busybox" and path and _needs_libraries(path):
+        return None  # it runs before the image with the libraries is mounted
+    return path
+
+
+def _needs_libraries(program: str) -> bool:
+    """Return whether the program's header names the dynamic linker."""
+    return b"/ld-linux" in Path(program).read_bytes()[:4096]
 
 
 def command(name: str) -> list[str]:
@@ -84,33 +99,45 @@ def command(name: str) -> list[str]:
 
 
 def find_kernel() -> Path | None:
-    named = os.environ.get(KERNEL_VARIABLE)
-    return Path(named).resolve() if named else next(cache_directory().glob("kernel/boot/vmlinuz-*"), None)
+    """Return the kernel that the user has named, or else the downloaded one, if any."""
+    if named := os.environ.get(KERNEL_VARIABLE):
+        return Path(named).resolve()
+    return next(cache_directory().glob("kernel/boot/vmlinuz-*"), None)
 
 
 def find_modules(kernel: Path) -> Path | None:
-    places = (
-        kernel.parent.parent / lib / "modules" / kernel.name.removeprefix("vmlinuz-") for lib in ("lib", "usr/lib")
-    )
-    return next(filter(Path.is_dir, places), None)
+    """Return the directory with the modules of the kernel `ROOT/boot/vmlinuz-VERSION`, if there is one."""
+    root = kernel.parent.parent
+    version = kernel.name.removeprefix("vmlinuz-")
+    for directory in (root / "lib/modules" / version, root / "usr/lib/modules" / version):
+        if directory.is_dir():
+            return directory
+    return None
 
 
 def read_qemu_version() -> str:
-    return call(*command(QEMU), "--version").decode().partition("\n")[0].removeprefix("QEMU emulator version ")
+    output = call(*command(QEMU), "--version").decode()
+    return output.partition("\n")[0].removeprefix("QEMU emulator version ")
 
 
 def why_unavailable() -> str | None:
     """Return what is missing and cannot be downloaded, with the next step."""
     if platform.machine() != "x86_64":
         return f"the guest runs this machine's programs, which must be for x86-64 and not {platform.machine()}"
-    kernel = find_kernel()
-    is_debian = _is_debian()
+
+    can_download = _is_debian()
     missing = [package for name, package in _COPIED_PROGRAMS.items() if not shutil.which(name, path=SYSTEM_PATH)]
-    if missing := missing + ([] if is_debian else _list_missing()):
+    if not can_download:
+        missing += _list_missing()
+    if missing:
         return f"install the packages {' '.join(missing)}"
-    if kernel is None:
-        return None if is_debian else f"there is no kernel for the guest: {KERNEL_HINT}"
-    return None if is_usable(kernel) else f"{kernel} cannot be used: {KERNEL_HINT}"
+
+    kernel = find_kernel()
+    if kernel is None and not can_download:
+        return f"there is no kernel for the guest: {KERNEL_HINT}"
+    if kernel is not None and not is_usable(kernel):
+        return f"{kernel} cannot be used: {KERNEL_HINT}"
+    return None
 
 
 def is_usable(kernel: Path) -> bool:
@@ -136,7 +163,9 @@ def ensure_tools(say: Say) -> Path:
         ensure_cached("tools", lambda root: _unpack(_list_missing(), "*.deb", root, say))
     if find_kernel() is None:
         ensure_cached("kernel", lambda root: _unpack([_KERNEL_PACKAGE], "linux-*.deb", root, say))
-    if _list_missing() or (kernel := find_kernel()) is None:
+
+    kernel = find_kernel()
+    if kernel is None or _list_missing():
         raise UsageError(f"--env vm: {cache_directory()} is incomplete; delete it")
     return kernel
 
@@ -145,19 +174,25 @@ def _unpack(packages: list[str], pattern: str, root: Path, say: Say) -> None:
     """Download packages and the dependencies that this machine lacks, and unpack those that match the pattern."""
     say(f"downloading Debian's {', '.join(packages)} to {cache_directory()}; nothing is installed")
     state = root / "apt"
-    for name in ("lists", "archives"):
-        (state / name / "partial").mkdir(parents=True)
-    # Installed parts of QEMU or of a kernel would be left out, or conflict with the new ones.
-    installed = Path("/var/lib/dpkg/status").read_bytes().split(b"\n\n")
-    libraries = (
-        re.sub(rb"\n(Pre-)?Depends: .*", b"", entry) for entry in installed if entry.startswith(b"Package: lib")
-    )
-    (state / "status").write_bytes(b"\n\n".join([*libraries, b""]))
-    apt = ["apt-get", "-qq", f"-oDir::State={state}", f"-oDir::State::status={state}/status", f"-oDir::Cache={state}"]
-    (state / "settings").write_text("#clear APT::Update;\n")  # hooks that would act on the machine's own lists
-    apt += [f"-c{state}/settings", "-oDebug::NoLocking=1", "-oAcquire::Languages=none"]
+    apt = _prepare_apt(state)
     call(*apt, "update")
     call(*apt, "install", "--download-only", "--no-install-recommends", *packages)
     for package in sorted((state / "archives").glob(pattern)):
         call("dpkg-deb", "--extract", package, root)
     shutil.rmtree(state)
+
+
+def _prepare_apt(state: Path) -> list[str]:
+    """Return the words that start an apt which keeps all its state in this new directory, and so needs no root."""
+    for name in ("lists", "archives"):
+        (state / name / "partial").mkdir(parents=True)
+
+    # Only libraries count as installed. Other parts of QEMU or of a kernel would be left out, or cause conflicts.
+    installed = Path("/var/lib/dpkg/status").read_bytes().split(b"\n\n")
+    libraries = b"".join(entry + b"\n\n" for entry in installed if entry.startswith(b"Package: lib"))
+    without_dependencies = re.sub(rb"\n(Pre-)?Depends: .*", b"", libraries)
+    (state / "status").write_bytes(without_dependencies)
+    (state / "settings").write_text("#clear APT::Update;\n")  # hooks that would act on the machine's own lists
+
+    places = [f"-oDir::State={state}", f"-oDir::State::status={state}/status", f"-oDir::Cache={state}"]
+    return ["apt-get", "-qq", *places, f"-c{state}/settings", "-oDebug::NoLocking=1", "-oAcquire::Languages=none"]
