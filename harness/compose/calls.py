@@ -6,7 +6,6 @@ import re
 import secrets
 import shlex
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
@@ -22,18 +21,24 @@ COPIES = ".copies"
 """The directory in an agent's volume with the copies of bind mounts."""
 COPY_TIMEOUT_S = 300.0
 _ADDED = 1
+"""The engine's code for a path that a container has added to its image."""
 
 
 def inspect_service(client: DockerClient, container: str) -> ServiceState:
     """Return the state of a container. It is healthy only if its latest check has passed."""
     state = client.api.inspect_container(container)["State"]
-    exit_code = state["ExitCode"] if state["Status"] in ("exited", "dead") else None
-    exit_ns = 0 if exit_code is None else int(datetime.fromisoformat(state["FinishedAt"]).timestamp() * 1e9)
-    if not (health := state.get("Health")):
+    exit_code = None
+    exit_ns = 0
+    if state["Status"] in ("exited", "dead"):
+        exit_code = state["ExitCode"]
+        exit_ns = int(datetime.fromisoformat(state["FinishedAt"]).timestamp() * 1e9)
+
+    health = state.get("Health")
+    if not health:
         return ServiceState(exit_code, exit_ns=exit_ns)
     is_healthy = state["Running"] and health["Status"] == "healthy" and not health["FailingStreak"]
-    output = "".join(check["Output"] for check in (health["Log"] or [])[-1:])
-    return ServiceState(exit_code, is_healthy, " ".join(output.split()), exit_ns)
+    last_output = health["Log"][-1]["Output"] if health["Log"] else ""
+    return ServiceState(exit_code, is_healthy, " ".join(last_output.split()), exit_ns)
 
 
 def inspect_image(client: DockerClient, image: str) -> Model:
@@ -61,16 +66,24 @@ def find_user(client: DockerClient, name: str) -> int:
     """Return the id of the container's user; 0 if it cannot be found."""
     from docker.errors import NotFound
 
-    user = client.api.inspect_container(name)["Config"]["User"].partition(":")[0]
-    table = ""
-    if user.isdigit() or not user:
-        return int(user or 0)
-    with suppress(NotFound):  # the archive has the file's content in one piece
-        table = b"".join(client.api.get_archive(name, "/etc/passwd")[0]).decode(errors="replace")
-    return int(next(iter(re.findall(rf"[\0\n]{re.escape(user)}:[^:]*:(\d+)", table)), 0))
+    user, _, _group = client.api.inspect_container(name)["Config"]["User"].partition(":")
+    if not user:
+        return 0
+    if user.isdigit():
+        return int(user)
+
+    try:
+        chunks, _ = client.api.get_archive(name, "/etc/passwd")
+        archive = b"".join(chunks).decode(errors="replace")
+    except NotFound:
+        return 0
+    # A tar archive has the file in one piece, so `redis:x:999` follows a newline, or the zeros that end the header.
+    entry = re.search(rf"[\0\n]{re.escape(user)}:[^:]*:(\d+)", archive)
+    return int(entry[1]) if entry else 0
 
 
 def run_in_container(client: DockerClient, name: str, command: Sequence[str]) -> str:
+    """Return the output of the command. Raises OSError if it fails."""
     status, output = client.containers.get(name).exec_run(list(command))
     if status:
         raise OSError(repr(output))
@@ -79,10 +92,12 @@ def run_in_container(client: DockerClient, name: str, command: Sequence[str]) ->
 
 
 class Copy(NamedTuple):
-    """The type and the source of mounts, and where to copy paths in them. Such a path begins with the mount's index."""
+    """What to copy from bind mounts and volumes."""
 
     sources: Sequence[tuple[Literal["bind", "volume"], str]]
+    """The type and the source of each mount."""
     targets: Mapping[str, str]
+    """Where each path is copied to. `0/log` is `log` in the first source, and `.` has all sources by their indices."""
 
 
 def copy_paths(client: DockerClient, agent: str, copy: Copy) -> None:
@@ -94,10 +109,11 @@ def copy_paths(client: DockerClient, agent: str, copy: Copy) -> None:
         Mount(f"/originals/{index}", path, kind, read_only=True) for index, (kind, path) in enumerate(copy.sources)
     ]
     commands = (["cp", "-aT", f"/originals/{path}", target] for path, target in copy.targets.items())
+    name = f"{agent}-copy-{secrets.token_hex(4)}"
     client.containers.create(
         details["Image"],
         ["sh", "-c", "; ".join(map(shlex.join, commands))],
-        name=(name := f"{agent}-copy-{secrets.token_hex(4)}"),
+        name=name,
         labels=details["Config"]["Labels"],
         network_mode="none",
         mounts=mounts,

@@ -34,20 +34,15 @@ class ServiceClients:
     locations: Sequence[NodeLocation]
 
     def plan_launch(self, _: Connections, node: Node, timeout_s: float) -> Launch:
-        mark = secrets.token_hex(12)
+        """Return how to start a client of the node, and how to kill it."""
+        mark = secrets.token_hex(12)  # killing Compose would leave the client running, so it is found by this
         location = next(other for other in self.locations if other.name == node)
         variables = {**build_variables(location, self.locations, timeout_s), MARK_VARIABLE: mark}
-        options = [word for pair in variables.items() for word in ("--env", "=".join(pair))]
-        words = [
-            *program.find_program(),
-            "--project-name",
-            self.run,
-            "exec",
-            "-T",
-            *options,
-            self.service,
-            *self.command,
-        ]
+
+        words = [*program.find_program(), "--project-name", self.run, "exec", "-T"]
+        for name, value in variables.items():
+            words += ["--env", f"{name}={value}"]
+        words += [self.service, *self.command]
         return Launch(words, {}, on_kill=lambda: self.spawn(self._kill(mark)))
 
     async def _kill(self, mark: str) -> None:

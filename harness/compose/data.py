@@ -19,8 +19,10 @@ from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADL
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.safety.escape import short
 
-_INITIAL, _FILLED = f"{VOLUME}/.initial", f"{VOLUME}/.filled"
-"""What a node's data was before its first start, and an empty file with the time of that."""
+_INITIAL = f"{VOLUME}/.initial"
+"""A copy of a node's data from before its first start."""
+_FILLED = f"{VOLUME}/.filled"
+"""An empty file, whose time is that of the copy. Anything newer was written by the node."""
 
 
 class NodeData:
@@ -36,34 +38,50 @@ class NodeData:
     async def create(self) -> None:
         """Create the directories and the copies that the mounts show."""
         for node, paths in self._storage.data.items():
-            await self._run_beside(
-                node, "mkdir", "-p", "-m", "777", _root(node), *(self._locate(node, path) for path in paths)
-            )
+            directories = [self._locate(node, path) for path in paths]
+            await self._run_beside(node, "mkdir", "-p", "-m", "777", _root(node), *directories)
         if copies := self._storage.copies:
             copy = calls.Copy([("bind", path) for path in copies], {".": f"{VOLUME}/{calls.COPIES}"})
-            await self._copy(next(iter(self._agents)), copy)
+            first_node = next(iter(self._agents))  # its agent's volume has the copies for all services
+            await self._copy(first_node, copy)
 
     async def fill(self, node: Node, container: str) -> None:
-        """Just before the node's first start, complete its data and save that."""
-        storage = self._storage
-        sources = []
-        targets = dict[str, str]()
-        for path, mount in storage.origins.get(node, {}).items():
-            is_volume = mount["type"] == "volume"
-            if not is_volume or mount["source"] in storage.model["volumes"]:  # else no service has it any longer
-                targets[f"{len(targets)}/{locate_in_source(mount, path)}"] = self._locate(node, path)
-                sources.append((mount["type"], f"{self._run}_{mount['source']}" if is_volume else mount["source"]))
-        if sources:
-            await self._copy(node, calls.Copy(sources, targets))
-        listed = [self._locate(node, path) for path in storage.listed if path in storage.data[node]]
-        if listed and (user := await self._engine.call("look up a user", partial(calls.find_user, name=container))):
-            # The node would have created such a directory itself, and some programs insist on owning it.
-            owned = ("-exec", "chown", str(user), "{}", ";", "-exec", "chmod", "700", "{}", ";")
-            await self._run_beside(
-                node, "find", *listed, "-maxdepth", "0", "-empty", "-uid", "0", "-perm", "777", *owned
-            )
+        """Just before the node's first start, complete its data, and save a copy for `restore`."""
+        await self._copy_origins(node)
+        await self._hand_over_empty_directories(node, container)
         await self._run_beside(node, "sh", "-c", f'cp -aT "$0" {_INITIAL} && touch {_FILLED}', _root(node))
         self._filled.add(node)
+
+    async def _copy_origins(self, node: Node) -> None:
+        """Fill the node's own copies of directories from the mounts that they were part of."""
+        sources = []
+        targets: dict[str, str] = {}
+        for path, mount in self._storage.origins.get(node, {}).items():
+            source = mount["source"]
+            if mount["type"] == "volume":
+                if source not in self._storage.model["volumes"]:  # no service mounts it any longer
+                    continue
+                source = f"{self._run}_{source}"  # as Compose names it
+            sources.append((mount["type"], source))
+            index = len(sources) - 1
+            targets[f"{index}/{locate_in_source(mount, path)}"] = self._locate(node, path)
+        if sources:
+            await self._copy(node, calls.Copy(sources, targets))
+
+    async def _hand_over_empty_directories(self, node: Node, container: str) -> None:
+        """Give the container's user those directories in `data` that are still as `create` made them.
+
+        The node would have created such a directory itself, and some programs insist on owning it.
+        """
+        listed = [self._locate(node, path) for path in self._storage.listed if path in self._storage.data[node]]
+        if not listed:
+            return
+        user = await self._engine.call("look up a user", partial(calls.find_user, name=container))
+        if user == 0:
+            return
+        is_untouched = ("-maxdepth", "0", "-empty", "-uid", "0", "-perm", "777")
+        hand_over = ("-exec", "chown", str(user), "{}", ";", "-exec", "chmod", "700", "{}", ";")
+        await self._run_beside(node, "find", *listed, *is_untouched, *hand_over)
 
     async def restore(self, node: Node) -> None:
         """Put back what the node's volumes held before its first start."""
@@ -71,66 +89,115 @@ class NodeData:
 
     def find_obstacle(self) -> str | None:
         """Return why faults cannot reach the data of every node; None if they can."""
-        if not (bare := [node for node, paths in self._storage.data.items() if not paths]):
+        node = self._find_node_without_data()
+        if node is None:
             return None
         if self._storage.listed and self._storage.separates:
-            return f"in {bare[0]}, all of `data` is a tmpfs or is read-only: remove that mount"
+            return f"in {node}, all of `data` is a tmpfs or is read-only: remove that mount"
         hint = f"if it stores data, `splitbrain try` prints the line `data` for {SECTION}; if not, leave the fault out"
-        return f"{bare[0]} has no volume that only it uses: {hint}"
+        return f"{node} has no volume that only it uses: {hint}"
+
+    def _find_node_without_data(self) -> Node | None:
+        for node, paths in self._storage.data.items():
+            if not paths:
+                return node
+        return None
 
     async def find_sharing(self) -> str | None:
         """Describe a sign that the nodes need to see each other's files in a directory of which each has a copy."""
-        for paths in self._storage.shared.values() if self._filled == self._agents.keys() else ():
-            changes = dict(zip(paths, await gather_all(map(self._list_changes, paths, paths.values())), strict=True))
-            writers = Counter(name for names in changes.values() for name in names if not name.endswith("/"))
-            signs = [f"several nodes write {short(name)}" for name, count in writers.items() if count > 1]
-            whole = [node for node, path in paths.items() if self._storage.origins[node][path]["target"] == path]
-            signs += [f"{node} writes nothing" for node in whole if writers and not changes[node]]
-            if signs:
-                problem = f"each node got its own copy of {min(paths.values())}, but they may share it: {signs[0]}"
+        if self._filled != self._agents.keys():
+            return None
+        for paths in self._storage.shared.values():
+            if sign := await self._find_sign_of_sharing(paths):
+                problem = f"each node got its own copy of {min(paths.values())}, but they may share it: {sign}"
                 return f"{problem}; in `data`, list only the subdirectories that belong to one node"
+        return None
+
+    async def _find_sign_of_sharing(self, paths: Mapping[Node, str]) -> str | None:
+        """Compare what the nodes have written to their copies of one directory, which they have at these paths."""
+        changes = await gather_all(self._list_changes(node, path) for node, path in paths.items())
+        writer_counts = Counter(name for names in changes for name in names if not name.endswith("/"))
+        if not writer_counts:
+            return None
+        for name, count in writer_counts.items():
+            if count > 1:
+                return f"several nodes write {short(name)}"
+
+        # A node that mounts the directory and writes nothing there may expect to read the files of the others.
+        for (node, path), names in zip(paths.items(), changes, strict=True):
+            is_whole_mount = self._storage.origins[node][path]["target"] == path
+            if is_whole_mount and not names:
+                return f"{node} writes nothing"
         return None
 
     async def advise(self, stray: Mapping[Node, Sequence[str]], containers: Mapping[Node, str]) -> str | None:
         """See `Deployment.advise_data`."""
-        storage = self._storage
-        outside = dict[Node, list[str]]()
-        (project, *listed) = self._storage.copied
-        for node in [node for node, files in stray.items() if files]:
-            added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
-            outside[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in stray[node]})
-        if loose := [node for node, directories in outside.items() if {"/", VOLUME} & {*directories}]:
-            return f"{loose[0]} keeps data in {short(stray[loose[0]][0])}, where no volume can be; move it"
+        outside: dict[Node, list[str]] = {}
+        for node, files in stray.items():
+            if files:
+                added = await self._engine.call("compare a container", partial(calls.list_added, name=containers[node]))
+                outside[node] = sorted({self._choose_directory(node, PurePosixPath(file), added) for file in files})
+
+        for node, directories in outside.items():
+            if "/" in directories or VOLUME in directories:
+                return f"{node} keeps data in {short(stray[node][0])}, where no volume can be; move it"
         if outside:
-            node = min(outside)
-            directories = [path for paths in outside.values() for path in paths]
-            problem = f"{node} keeps data in {short(', '.join(outside[node]))}, which no power failure reaches"
-            if needed := {source for path in directories if (source := self._find_content(node, path))}:
-                copied = format_list(os.path.relpath(path, project) for path in sorted({*needed, *listed}))
-                problem += f"; if the nodes need the files that are there now, add copied: {copied}"
-        elif bare := [node for node, paths in storage.data.items() if not paths]:
-            directories = [path for paths in storage.data.values() for path in paths][:1]
-            if not directories or storage.listed:
-                return f"{bare[0]} has no volume, and was not seen to store data, so leave out disk faults"
-            problem = f"{bare[0]} stores no data, but disk faults need a directory in every node"
-        else:
-            return None
-        return f"{problem}; add this line to {SECTION}: data: {format_list(sorted({*storage.listed, *directories}))}"
+            return self._advise_on_stray_data(outside)
+        if bare_node := self._find_node_without_data():
+            return self._advise_on_missing_volume(bare_node)
+        return None
+
+    def _advise_on_stray_data(self, outside: Mapping[Node, Sequence[str]]) -> str:
+        """Return the advice for nodes that keep data in these directories, which are not volumes of their own."""
+        node = min(outside)
+        directories = [path for paths in outside.values() for path in paths]
+        problem = f"{node} keeps data in {short(', '.join(outside[node]))}, which no power failure reaches"
+
+        contents = [self._find_content(node, path) for path in directories]
+        if needed := set(filter(None, contents)):
+            project, *already_copied = self._storage.copied
+            copied = format_list(os.path.relpath(path, project) for path in sorted({*needed, *already_copied}))
+            problem += f"; if the nodes need the files that are there now, add copied: {copied}"
+        return f"{problem}; {self._suggest_data(directories)}"
+
+    def _advise_on_missing_volume(self, node: Node) -> str:
+        """Return the advice for a node that has neither a volume nor stray data."""
+        of_other_nodes = [path for paths in self._storage.data.values() for path in paths]
+        if not of_other_nodes or self._storage.listed:
+            return f"{node} has no volume, and was not seen to store data, so leave out disk faults"
+        problem = f"{node} stores no data, but disk faults need a directory in every node"
+        return f"{problem}; {self._suggest_data(of_other_nodes[:1])}"
+
+    def _suggest_data(self, directories: Sequence[str]) -> str:
+        paths = sorted({*self._storage.listed, *directories})
+        return f"add this line to {SECTION}: data: {format_list(paths)}"
 
     def _choose_directory(self, node: Node, file: PurePosixPath, added: Sequence[str]) -> str:
-        """Return the outermost directory that the node has created for the file, or else that of the file."""
-        if (mount := self._storage.find_mount(node, str(file))) is None:
-            return next((str(parent) for parent in reversed(file.parents) if str(parent) in added), str(file.parent))
-        first, *rest = file.relative_to(mount["target"]).parts or ("",)
+        """Return the directory that `data` should list for a stray file. `added` has the paths that the image lacks."""
+        mount = self._storage.find_mount(node, str(file))
+        if mount is None:
+            created = [str(parent) for parent in file.parents if str(parent) in added]
+            return created[-1] if created else str(file.parent)  # the last parent is the outermost
+
+        # A mount of the whole project also has its programs, so only the subdirectory with the file counts as data.
+        target = PurePosixPath(mount["target"])
         original = self._storage.find_original(mount)
-        has_project = original is not None and self._storage.copied[0].is_relative_to(original)
-        return str(PurePosixPath(mount["target"], first if rest and has_project else ""))
+        project = self._storage.copied[0]
+        has_project = original is not None and project.is_relative_to(original)
+        parts = file.relative_to(target).parts
+        if has_project and len(parts) > 1:
+            return str(target / parts[0])
+        return str(target)
 
     def _find_content(self, node: Node, path: str) -> Path | None:
         """Return the team's directory at this path, if it has files that the node would no longer get as `data`."""
         mount = self._storage.find_mount(node, path)
-        original = self._storage.find_original(mount) if mount and mount["target"] == path else None
-        return original if original and original not in self._storage.copied and any(original.glob("*")) else None
+        if mount is None or mount["target"] != path:
+            return None
+        original = self._storage.find_original(mount)
+        if original is None or original in self._storage.copied:
+            return None
+        return original if any(original.glob("*")) else None
 
     async def _list_changes(self, node: Node, path: str) -> list[str]:
         """Return what the node has created or changed there. The names of directories end with a slash."""

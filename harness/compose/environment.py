@@ -54,6 +54,7 @@ _GRACE_S = 30.0
 _POLL_S = 0.1
 _MAX_RESTARTS = 6
 _FIRST_RESTART_NS = 500_000_000
+"""The least time between a node's first restart and its second. It doubles with each further restart."""
 _PATIENCE_FOR_PORT = 0.25
 """For which part of the startup timeout a healthy node may listen only on other ports."""
 
@@ -63,9 +64,9 @@ class Purpose:
     """What a run wants of the project."""
 
     needs_data: bool
-    """Whether a fault may change it."""
+    """Whether a fault may change the nodes' data."""
     is_smoke_test: bool
-    """If so, the layers must see what the nodes write even if these have no volumes."""
+    """In a smoke test, the layers must see what the nodes write even if the nodes have no volumes."""
     require_faults: Callable[[frozenset[Capability], Mapping[str, str]], object]
     """Raises `UsageError` if these capabilities and obstacles rule out something that the user has asked for."""
 
@@ -109,9 +110,15 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._unheard_since_ns: dict[Node, int | None] = {}
         """Since when each healthy node has listened only on other ports; None once it has opened its own."""
         self._awaited_job: str | None = None
-        pool = system.client_process_pool
-        hosts = self._list_replicas([pool.command.service] if pool and pool.command.service else [])
-        self._client_service = next(iter(hosts), None)
+        self._client_service = self._choose_client_service()
+
+    def _choose_client_service(self) -> str | None:
+        """Return the replica in which the clients run; None if they run on this machine."""
+        pool = self._system.client_process_pool
+        if not pool or not pool.command.service:
+            return None
+        replicas = self._list_replicas([pool.command.service])
+        return replicas[0] if replicas else None
 
     def _list_replicas(self, services: Sequence[str]) -> list[str]:
         return [name for service in services for name in self._replicas.get(service, ())]
@@ -128,15 +135,18 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     def _image(self, node: Node) -> str:
         """Return the image of a node or a helper."""
-        return self.images[(node in self._upgraded and self._system.upgrade_image) or self._service_of[node]]
+        if node in self._upgraded and self._system.upgrade_image:
+            return self.images[self._system.upgrade_image]
+        return self.images[self._service_of[node]]
 
     def _assign_endpoints(self, subnet: IPv4Network) -> dict[Node, tuple[str, int]]:
-        kept = network.keep_last_numbers(self._original, subnet, self.nodes)
-        port = self._system.port
-        return {
-            node: (kept.get(node, address), port if isinstance(port, int) else port[self._service_of[node]])
-            for node, (address, _) in super()._assign_endpoints(subnet).items()
-        }
+        preferred = network.keep_last_numbers(self._original, subnet, self.nodes)
+        ports = self._system.port
+        endpoints = {}
+        for node, (address, _) in super()._assign_endpoints(subnet).items():
+            port = ports if isinstance(ports, int) else ports[self._service_of[node]]
+            endpoints[node] = preferred.get(node, address), port
+        return endpoints
 
     def _plan_network(self) -> network.Network:
         agents = {node: self._agent_container(node) for node in self.nodes}
@@ -158,91 +168,135 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     async def _start_nodes(self) -> None:
         """Create all containers, and start services until every node has started. `continue_startup` does the rest."""
         await gather_all(self._call_agent(node, "share") for node in self.nodes)
-        self._model, _, notices = self._plan_network()
-        self._storage = storage = await self._prepare_storage()
+        plan = self._plan_network()
+        self._model = plan.model
+        self._storage = await self._prepare_storage()
+        await self._require_faults()
+        self._announce([*plan.notices, *self._storage.notices])
+        if not self._layers.wanted:  # then the agents do not see the nodes' processes
+            self.stray_data = None
+
+        await self._create_services()
+        self._prepare_clients()
+        await self._start_until_nodes_run()
+
+    async def _require_faults(self) -> None:
+        """Rule out the layers that cannot work. Raises `UsageError` if the user has asked for an impossible fault."""
         reason = self._data.find_obstacle()
         if reason is not None and DISK in self._layers.wanted and not self._purpose.is_smoke_test:
             self._layers.rule_out(DISK, reason)
         await self._layers.rule_out_impossible()
         self._purpose.require_faults(self.capabilities, await self.find_obstacles())
-        for notice in (*notices, *storage.notices):
+
+    def _announce(self, notices: Sequence[str]) -> None:
+        """Tell the user what may be unexpected about the project that this run starts."""
+        for notice in notices:
             self.say(notice)
         if variables := self._project.find_variables():
             self.say(f"variables from the environment: {', '.join(variables)}")
-        if self._purpose.is_smoke_test and len(self.nodes) == 1 < len(self._system.list_fixed_nodes(3)):
-            self.say(f"the cluster has only one node; --nodes 3 starts three replicas of {self._system.nodes[0]}")
-        if not self._layers.wanted:  # then the agents do not see the nodes' processes
-            self.stray_data = None
-        await self._create_services()
-        self._prepare_clients()
-        deadline_ns = self.now_ns() + int(self._system.startup_timeout_s * 1e9)
-        while (wait := await self._start_due_services()) and not self._started.issuperset(self.nodes):
+        if self._purpose.is_smoke_test and len(self.nodes) == 1:
+            can_scale = len(self._system.list_fixed_nodes(3)) > 1
+            if can_scale:
+                self.say(f"the cluster has only one node; --nodes 3 starts three replicas of {self._system.nodes[0]}")
+
+    async def _start_until_nodes_run(self) -> None:
+        timeout_s = self._system.startup_timeout_s
+        deadline_ns = self.now_ns() + int(timeout_s * 1e9)
+        while True:
+            wait = await self._start_due_services()
+            if not wait or self._started.issuperset(self.nodes):
+                return
             if self.now_ns() > deadline_ns:
                 hint = f"if it needs longer, raise {describe_setting('startup_timeout')}"
-                raise EnvironmentFailure(
-                    f"the nodes did not start within {self._system.startup_timeout_s:g} s: {wait}; {hint}"
-                )
+                raise EnvironmentFailure(f"the nodes did not start within {timeout_s:g} s: {wait}; {hint}")
             await self.sleep(_POLL_S)
 
     def _prepare_clients(self) -> None:
-        if (pool := self._system.client_process_pool) is None:
+        """Let client processes start in their service. If they run on this machine, watch where they connect."""
+        pool = self._system.client_process_pool
+        if pool is None:
             return
-        if (service := self._client_service) is None:
+        if self._client_service is None:
             self.spawn(watch_published_ports(pool, self._project, self._used_subnet))
             return
-        place = self._run_name, service, self._helpers[service], self._agent_container(self.nodes[0])
-        locations = self._adapter_arguments(self.nodes[0])[1]
-        pool.plan_launch = ServiceClients(self._engine, self.spawn, *place, pool.command.words, locations).plan_launch
+
+        _, locations = self._adapter_arguments(self.nodes[0])
+        clients = ServiceClients(
+            engine=self._engine,
+            spawn=self.spawn,
+            run=self._run_name,
+            service=self._client_service,
+            container=self._helpers[self._client_service],
+            agent=self._agent_container(self.nodes[0]),
+            command=pool.command.words,
+            locations=locations,
+        )
+        pool.plan_launch = clients.plan_launch
 
     async def _prepare_storage(self) -> Storage:
         """Replace the mounts of the model, and create the directories and copies that the new ones show."""
-        system = self._system
         agents = {node: self._agent_container(node) for node in self.nodes}
         volumes = {
             node: await self._call_container("find a volume", agents[node], calls.find_volume) for node in self.nodes
         }
         directory = self._project.file.parent
-        first = self.nodes[0]
+        first_node = self.nodes[0]
         edits = self._plan_edits()
         storage = Storage(
-            self._model,
-            {node: f"{volume}/{node}/data" for node, volume in volumes.items()},
-            f"{volumes[first]}/{calls.COPIES}",
-            {name: self._list_data_paths(name) for name in self._model["services"]},
-            [Path(posixpath.normpath(directory / path)) for path in (".", *system.copied)],
-            self._labels,
-            [*map(posixpath.normpath, system.data)],
-            edits,
-            self._purpose.needs_data,
+            model=self._model,
+            roots={node: f"{volume}/{node}/data" for node, volume in volumes.items()},
+            copy_root=f"{volumes[first_node]}/{calls.COPIES}",
+            declared={name: self._list_data_paths(name) for name in self._model["services"]},
+            copied=[Path(posixpath.normpath(directory / path)) for path in (".", *self._system.copied)],
+            labels=self._labels,
+            listed=[posixpath.normpath(path) for path in self._system.data],
+            edited=edits,
+            separates=self._purpose.needs_data,
         )
         storage.replace_mounts()
+
         self._data = NodeData(self._engine, self._run_name, storage, agents)
         await self._data.create()
+        copies = f"{resources.VOLUME}/{calls.COPIES}"
         for path, text in edits.items():
             if (copy := storage.locate_copy(path)) is not None:
-                name = f"{resources.VOLUME}/{calls.COPIES}/{copy}"
-                await self._transfer.write_bytes(first, name, text.encode())
+                await self._transfer.write_bytes(first_node, f"{copies}/{copy}", text.encode())
+
         assert self.stray_data is not None
         for node, directories in storage.data.items():
-            self.stray_data.add_volumes(node, [*directories, f"{resources.VOLUME}/{calls.COPIES}"])
-            for job in self._jobs if system.jobs and self._purpose.needs_data else ():
+            self.stray_data.add_volumes(node, [*directories, copies])
+        if self._system.jobs and self._purpose.needs_data:
+            self._order_filling_jobs_first(storage)
+        return storage
+
+    def _order_filling_jobs_first(self, storage: Storage) -> None:
+        """Let each node wait for the jobs that write to its data, which is saved and covered when the node starts."""
+        for node in storage.data:
+            for job in self._jobs:
                 if storage.fills(job, node):
                     self._dependencies.wait_for_job(node, job)
-        return storage
 
     def _plan_edits(self) -> dict[str, str]:
         """Return the new content of each mounted file that mentions a fixed address."""
         renamed = network.map_addresses(self._original, self._used_subnet, self._addresses)
-        paths = [
-            path for service in self._original["services"].values() for path in list_mounted(self._original, service)
-        ]
-        texts = read_texts(paths if renamed else ())
-        return {path: new for path, text in texts if (new := network.replace_addresses(text, renamed)) != text}
+        if not renamed:
+            return {}
+        services = self._original["services"].values()
+        mounted = [path for service in services for path in list_mounted(self._original, service)]
+        edits = {}
+        for path, text in read_texts(mounted):
+            edited = network.replace_addresses(text, renamed)
+            if edited != text:
+                edits[path] = edited
+        return edits
 
     def _list_data_paths(self, service: str) -> set[str]:
         """Return the directories that are known to hold the service's data, even if the file mounts nothing there."""
-        declared = self._image_details[self._image(service)]["Config"].get("Volumes") or ()
-        return {*map(posixpath.normpath, (*declared, *(self._system.data if service in self.nodes else ())))}
+        image = self._image_details[self._image(service)]
+        paths = list(image["Config"].get("Volumes") or ())
+        if service in self.nodes:
+            paths += self._system.data
+        return {posixpath.normpath(path) for path in paths}
 
     async def _create_services(self) -> None:
         """Complete the model, and create a container for each service."""
@@ -251,8 +305,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             services[name] = describe_service(services[name], self._image_details[self._image(name)], self._labels)
         for node in self.nodes:
             self._templates[node] = services[node]
-            name = self._define_node(node, node, "program", self._read_commands(node)[NO_ROLE])
-            self._current[node], self._created[node] = {NO_ROLE: name}, [name]
+            container = self._define_node(node, node, "program", self._read_commands(node)[NO_ROLE])
+            self._current[node] = {NO_ROLE: container}
+            self._created[node] = [container]
+
         await gather_all(map(self._write_files, self.nodes))
         await self._call_compose("up", "--no-start")
         created = await self._engine.call("list the services", partial(calls.list_services, run=self._run_name))
@@ -275,9 +331,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     ) -> str:
         if is_command:  # Compose cannot create a container whose input ends
             return await super()._create_node_container(node, suffix, command, is_command)
-        name = self._define_node(node, f"{node}-{suffix}", suffix, command)
-        await self._call_compose("up", "--no-start", "--no-deps", f"{node}-{suffix}")
-        return name
+        service = f"{node}-{suffix}"
+        container = self._define_node(node, service, suffix, command)
+        await self._call_compose("up", "--no-start", "--no-deps", service)
+        return container
 
     def _describe_container(
         self, node: Node, suffix: str, command: list[str], is_command: bool
@@ -309,12 +366,16 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             if error.service in self.nodes and await self.restart_exited(self.nodes, is_startup=True):
                 return str(error)
             raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
+
         due = [name for name, wait in waits.items() if wait is None]
         nodes = [name for name in due if name in self.nodes]
         helpers = [name for name in due if name not in self.nodes]
         await gather_all(map(self._cover_data, nodes))
         self._started.update(due)
-        await gather_all([*map(self._start_first_time, nodes), *([self._start_services(helpers)] if helpers else [])])
+        starts = [self._start_first_time(node) for node in nodes]
+        if helpers:
+            starts.append(self._start_services(helpers))
+        await gather_all(starts)
         return next(filter(None, waits.values()), None)
 
     async def _start_services(self, names: Sequence[str]) -> None:
@@ -333,51 +394,65 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def start(self, node: Node) -> None:
         self._restarts.pop(node, None)
-        if (service := self._unstarted.pop(self._current[node][NO_ROLE], None)) is not None:
-            self._known_stopped.discard(self._current[node][NO_ROLE])
-            await self.crashes.record(node)
-            await self._start_services([service])
-        else:
+        container = self._current[node][NO_ROLE]
+        if container not in self._unstarted:
             await super().start(node)
+            return
+        service = self._unstarted.pop(container)
+        self._known_stopped.discard(container)
+        await self.crashes.record(node)
+        await self._start_services([service])
 
     async def restart_exited(self, nodes: Collection[Node], is_startup: bool = False) -> bool:
         """Apply the nodes' restart policies, with delays that grow as the engine's do."""
         is_restarting = False
-        for node in [node for node in nodes if node in self._started]:
+        started = [node for node in nodes if node in self._started]
+        for node in started:
             state = await self._inspect(node)
             count, due_ns = self._restarts.get(node, (0, 0))
             is_held_down = self._find_container(node) in self._known_stopped
             if is_held_down or count == _MAX_RESTARTS or not is_restarted(self._templates[node], state):
                 continue
             is_restarting = True
-            if self.now_ns() >= due_ns:
-                self.say(f"restarting {node}, which {await self._describe_exit(node)}")
-                await self.start(node)
-                self._restarts[node] = count + 1, self.now_ns() + (_FIRST_RESTART_NS << count)
-                is_crashed = self.first_start_watch and self.first_start_watch.nodes
-                if is_startup and not is_crashed:  # many nodes exit until their peers are up
-                    self._exits.pop(node, None)
+            if self.now_ns() < due_ns:
+                continue
+
+            self.say(f"restarting {node}, which {await self._describe_exit(node)}")
+            await self.start(node)
+            delay_ns = _FIRST_RESTART_NS * 2**count
+            self._restarts[node] = count + 1, self.now_ns() + delay_ns
+            # Many nodes exit until their peers are up. Such an exit counts only if faults hit the first start.
+            has_early_faults = self.first_start_watch and self.first_start_watch.nodes
+            if is_startup and not has_early_faults:
+                self._exits.pop(node, None)
         return is_restarting
 
     async def continue_startup(self) -> str | None:
         """Start the helpers that have waited for nodes, and wait for all health checks, jobs and ports."""
-        wait = await self._start_due_services()
+        dependency = await self._start_due_services()
         states = await self._inspect_services()
         for name, state in states.items():
-            if state.exit_code is not None and name in self._helpers.keys() - self._exited_helpers:
+            if state.exit_code is not None and name in self._helpers and name not in self._exited_helpers:
                 await self._note_exit(name, state.exit_code)
-        starting = [name for name, state in states.items() if state.is_healthy is False and state.exit_code is None]
-        if wait := next((describe_unhealthy(name, states[name]) for name in starting if name not in self._jobs), wait):
-            return wait
+
+        for name, state in states.items():
+            is_starting = state.is_healthy is False and state.exit_code is None
+            if is_starting and name not in self._jobs:
+                return describe_unhealthy(name, state)
+        if dependency:
+            return dependency
         if self._jobs:
             if self._awaited_job != self._jobs[0]:
                 self._awaited_job = self._jobs[0]
                 self.say(f"waiting for the job {self._awaited_job}")
             return f"the job {self._awaited_job} has not finished"
+
         healthy = [node for node in self.nodes if states[node].is_healthy]
-        return next(filter(None, await gather_all(map(self._check_port, healthy))), None)
+        port_problems = await gather_all(map(self._check_port, healthy))
+        return next(filter(None, port_problems), None)
 
     async def _note_exit(self, helper: str, code: int) -> None:
+        """Record that a helper has exited during the startup. Raises an error if the run cannot go on after that."""
         if helper == self._client_service:
             hint = "keep it running, as with `command: [sleep, infinity]`"
             raise UsageError(f"the client's service {helper} {await self._describe_exit(helper)}; {hint}")
@@ -389,7 +464,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._jobs = [job for job in self._jobs if job != helper]
 
     def abandon_jobs(self) -> bool:
-        guessed = [] if self._system.jobs else [job for job in self._jobs if job in self._started]
+        if self._system.jobs:  # the user has listed them, so they must finish
+            return False
+        guessed = [job for job in self._jobs if job in self._started]
         for job in guessed:
             self._jobs.remove(job)
             self.say(f"warning: {job} is still running, so it may be no job; list the real ones, as in `jobs: []`")
@@ -397,11 +474,14 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _check_port(self, node: Node) -> str | None:
         """Describe a healthy node that listens only on other ports. Raises `UsageError` if it keeps doing so."""
-        if (since_ns := self._unheard_since_ns.setdefault(node, self.now_ns())) is None:
+        since_ns = self._unheard_since_ns.setdefault(node, self.now_ns())
+        if since_ns is None:
             return None
-        if not (elsewhere := (await self.find_port_use(node)).elsewhere):
+        elsewhere = (await self.find_port_use(node)).elsewhere
+        if not elsewhere:
             self._unheard_since_ns[node] = None
             return None
+
         problem = f"{node} is healthy, but listens on {', '.join(elsewhere)}, not on port {self._locations[node].port}"
         if self.now_ns() - since_ns > _PATIENCE_FOR_PORT * self._system.startup_timeout_s * 1e9:
             hint = f"correct `port`, for each service if they differ: {{{self._service_of[node]}: PORT}}"
@@ -423,7 +503,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         read = partial(containers.last_log_lines, names=[self._find_container(service)], count=1)
         lines = await self._engine.call(f"read the log of {service}", read, ENGINE_DEADLINE_S)
         printed = "".join(f", and last printed: {short(line, 300)}" for line in lines)
-        return f"exited with status {(await self._inspect(service)).exit_code}{printed}"
+        state = await self._inspect(service)
+        return f"exited with status {state.exit_code}{printed}"
 
     # -- during the run
 
@@ -435,16 +516,21 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return (await self._inspect(node)).is_healthy
 
     async def find_port_use(self, node: Node) -> PortUse:
-        if (use := await super().find_port_use(node)).listeners:
+        use = await super().find_port_use(node)
+        if use.listeners:
             return use
-        return PortUse((), msgspec.convert(await self._call_agent(node, "list_other_endpoints"), tuple[str, ...]))
+        endpoints = await self._call_agent(node, "list_other_endpoints")
+        return PortUse((), msgspec.convert(endpoints, tuple[str, ...]))
 
     def list_helpers(self) -> tuple[str, ...]:
-        """A helper in the network of a node is a part of that, and one in that of a reachable helper is reachable."""
+        """Return the running helpers that a partition may cut off.
+
+        Filters act on addresses. So a helper is spared too if it shares the address of a node or of a spared helper.
+        """
         spared = [*self.nodes, *self._list_replicas(self._system.reachable), self._client_service]
         addresses = self._addresses
         reachable = {address for name, address in addresses.items() if name in spared}
-        running = sorted(addresses.keys() & self._helpers.keys() - self._exited_helpers)
+        running = sorted(name for name in self._helpers if name in addresses and name not in self._exited_helpers)
         return tuple(name for name in running if addresses[name] not in reachable)
 
     async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
@@ -463,11 +549,15 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def describe_stray_data(self) -> str | None:
         description = await super().describe_stray_data()
-        return description and f"{description}; or add the line `data` that `splitbrain try` prints"
+        if not description:
+            return description
+        return f"{description}; or add the line `data` that `splitbrain try` prints"
 
     async def find_distortion(self) -> str | None:
+        if self._storage is None:
+            return None
         try:
-            return await self._data.find_sharing() if self._storage else None
+            return await self._data.find_sharing()
         except EnvironmentFailure as failure:
             return f"the nodes' data could not be checked: {failure}"
 
@@ -475,17 +565,17 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return await self._data.advise(stray, {node: self._find_container(node) for node in self.nodes})
 
     async def find_obstacles(self) -> Mapping[str, str]:
-        reason = self._data.find_obstacle()
-        return {**await super().find_obstacles(), **({Capability.DATA: reason} if reason else {})}
+        obstacles = dict(await super().find_obstacles())
+        if reason := self._data.find_obstacle():
+            obstacles[Capability.DATA] = reason
+        return obstacles
 
     async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
-        """A helper that has failed is one, unless the cluster has served without it."""
-        for name, state in (await self._inspect_services()).items():
-            if (
-                state.exit_code
-                and name in self._helpers
-                and (exit_ns := state.exit_ns - self.origin.wall_ns) > served_ns
-            ):
+        """A helper that has failed is an obstacle too, unless the cluster has served without it."""
+        states = await self._inspect_services()
+        for name, state in states.items():
+            exit_ns = state.exit_ns - self.origin.wall_ns
+            if name in self._helpers and state.exit_code and exit_ns > served_ns:
                 return Obstacle(f"the helper service {name} {await self._describe_exit(name)}", exit_ns)
         return await super().find_recovery_obstacle(served_ns)
 

@@ -22,7 +22,8 @@ def expand_hooks(model: Model) -> Model:
     """Turn `pre_start` hooks into init containers. Compose would run them after the disk layer has covered the data."""
     for name, service in [*model["services"].items()]:
         for number, hook in enumerate(service.pop("pre_start", ()), 1):
-            model["services"][step := f"{name}-pre-start-{number}"] = {
+            step = f"{name}-pre-start-{number}"
+            model["services"][step] = {
                 "image": name_image(model, name),
                 **hook,
                 "environment": service.get("environment", {}) | hook.get("environment", {}),
@@ -41,16 +42,26 @@ def count_replicas(service: Model) -> int | None:
 
 
 def name_replicas(services: Mapping[str, Model], nodes: Sequence[str], total: int | None = None) -> Replicas:
-    """Return the replicas of all services. Those of `nodes` are `total` in all, if it is clear which one to scale."""
+    """Return the replicas of all services.
+
+    `total` is the wanted number of nodes. It applies only if it is clear which service to scale: the only one in
+    `nodes` that states a number of replicas, or else the only one in `nodes`.
+    """
     stated = {name: count_replicas(service) for name, service in services.items()}
     counts = {name: 1 if count is None else count for name, count in stated.items()}
-    scaled, *others = [name for name in nodes if stated[name] is not None] or nodes
-    if total is not None and not others and not is_unique(services[scaled]):
-        counts[scaled] = max(1, total - sum(counts[name] for name in nodes if name != scaled))
-    return {
-        name: [name] if count == 1 else [f"{name}-{number + 1}" for number in range(count)]
-        for name, count in counts.items()
-    }
+
+    scalable = [name for name in nodes if stated[name] is not None] or nodes
+    if total is not None and len(scalable) == 1 and not is_unique(services[scalable[0]]):
+        scaled = scalable[0]
+        other_count = sum(counts[name] for name in nodes if name != scaled)
+        counts[scaled] = max(1, total - other_count)
+    return {name: _number_replicas(name, count) for name, count in counts.items()}
+
+
+def _number_replicas(service: str, count: int) -> list[str]:
+    if count == 1:
+        return [service]
+    return [f"{service}-{number}" for number in range(1, count + 1)]
 
 
 def is_unique(service: Model) -> bool:
@@ -60,28 +71,49 @@ def is_unique(service: Model) -> bool:
 
 def expand_replicas(model: Model, replicas: Replicas) -> Model:
     """Return a model with a service for each replica. All replicas answer to the name of their service."""
-
-    def refer_to_first(reference: str) -> str:
-        """Correct `service:NAME`, `NAME` or `NAME:ro`."""
-        prefix = "service:" if reference.startswith("service:") else ""
-        name, colon, mode = reference.removeprefix(prefix).partition(":")
-        return f"{prefix}{next(iter(replicas.get(name, ())), name)}{colon}{mode}"
-
     services = {}
     for name, original in model["services"].items():
         for replica in replicas[name]:
-            service = services[replica] = copy.deepcopy(original)
+            service = copy.deepcopy(original)
             service.pop("scale", None)
             service.get("deploy", {}).pop("replicas", None)
-            needs = service.get("depends_on", {}).items()
-            service["depends_on"] = {each: need for other, need in needs for each in replicas.get(other, ())}
-            for key in service.keys() & {"network_mode", "pid", "ipc"}:
-                service[key] = refer_to_first(service[key]) if ":" in service[key] else service[key]
-            service["volumes_from"] = [*map(refer_to_first, service.get("volumes_from", ()))]
-            links = (link.partition(":") for link in service.get("links", ()))
-            service["links"] = [f"{each}:{alias or to}" for to, _, alias in links for each in replicas.get(to, ())]
+            _refer_to_replicas(service, replicas)
             if replica != name:
                 service["container_name"] = f"{model['name']}-{replica}"
-                for network, part in service.get("networks", {}).items():
-                    service["networks"][network] = {**(part or {}), "aliases": [name, *(part or {}).get("aliases", ())]}
+                _add_alias(service, name)
+            services[replica] = service
     return {**model, "services": services}
+
+
+def _refer_to_replicas(service: Model, replicas: Replicas) -> None:
+    """Let the service depend on and link to all replicas of another, but share only with the first replica."""
+    needs = service.get("depends_on", {})
+    service["depends_on"] = {replica: need for other, need in needs.items() for replica in replicas.get(other, ())}
+
+    for key in ("network_mode", "pid", "ipc"):
+        if ":" in service.get(key, ""):
+            service[key] = _refer_to_first(service[key], replicas)
+    service["volumes_from"] = [_refer_to_first(source, replicas) for source in service.get("volumes_from", ())]
+
+    links = []
+    for link in service.get("links", ()):
+        target, _, alias = link.partition(":")
+        links += [f"{replica}:{alias or target}" for replica in replicas.get(target, ())]
+    service["links"] = links
+
+
+def _refer_to_first(reference: str, replicas: Replicas) -> str:
+    """Return `service:NAME`, `NAME` or `NAME:ro` with the name of that service's first replica."""
+    prefix = "service:" if reference.startswith("service:") else ""
+    name, colon, mode = reference.removeprefix(prefix).partition(":")
+    if not replicas.get(name):
+        return reference
+    return f"{prefix}{replicas[name][0]}{colon}{mode}"
+
+
+def _add_alias(service: Model, alias: str) -> None:
+    """Let the service answer to this name in all its networks."""
+    networks = service.get("networks", {})
+    for name in networks:
+        settings = networks[name] or {}
+        networks[name] = {**settings, "aliases": [alias, *settings.get("aliases", ())]}

@@ -13,15 +13,22 @@ from splitbrain.harness.compose.program import Model
 
 _MAX_ENTRIES = 10_000
 _MAX_TEXT_BYTES = 1 << 20
-_NOT_FILES = (("dev",), ("proc",), ("sys",))
-"""Monitoring services mount these, where a read may block."""
+_NOT_FILES = ("dev", "proc", "sys")
+"""Monitoring services mount these top-level directories, where a read may block."""
+
+
+def list_bind_sources(service: Model) -> list[str]:
+    """Return the paths on this machine of the service's bind mounts."""
+    return [mount["source"] for mount in service.get("volumes", ()) if mount["type"] == "bind"]
 
 
 def list_mounted(model: Model, service: Model) -> list[str]:
     """Return the paths on this machine of the service's bind mounts, configs and secrets."""
-    paths = [mount["source"] for mount in service.get("volumes", ()) if mount["type"] == "bind"]
-    used = [model[part][item["source"]] for part in ("configs", "secrets") for item in service.get(part, ())]
-    return [*paths, *(item["file"] for item in used if "file" in item)]
+    paths = list_bind_sources(service)
+    for section in ("configs", "secrets"):
+        definitions = [model[section][use["source"]] for use in service.get(section, ())]
+        paths += [definition["file"] for definition in definitions if "file" in definition]
+    return paths
 
 
 def list_entries(root: str) -> Iterator[Path]:
@@ -30,7 +37,8 @@ def list_entries(root: str) -> Iterator[Path]:
     def walk() -> Iterator[Path]:
         pending = deque([Path(root)])
         while pending:
-            yield (path := pending.popleft())
+            path = pending.popleft()
+            yield path
             with suppress(OSError), os.scandir(path) as entries:
                 pending += [Path(entry.path) for entry in entries if not entry.is_symlink() and entry.name != ".git"]
 
@@ -39,12 +47,20 @@ def list_entries(root: str) -> Iterator[Path]:
 
 def read_texts(roots: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Yield the path and the content of each text file at or below these paths."""
-    for path in (path for root in sorted({*roots}) for path in list_entries(root)):
-        with suppress(OSError, UnicodeDecodeError):
-            if (
-                path.parts[1:2] not in _NOT_FILES
-                and path.is_file()
-                and 0 < path.stat().st_size <= _MAX_TEXT_BYTES
-                and b"\0" not in (data := path.read_bytes())
-            ):
-                yield str(path), data.decode()
+    for root in sorted(set(roots)):
+        for path in list_entries(root):
+            if (text := _read_text(path)) is not None:
+                yield str(path), text
+
+
+def _read_text(path: Path) -> str | None:
+    """Return the content of a small text file; None if the path is anything else, or is empty or unreadable."""
+    if len(path.parts) > 1 and path.parts[1] in _NOT_FILES:
+        return None
+    try:
+        if not path.is_file() or not 0 < path.stat().st_size <= _MAX_TEXT_BYTES:
+            return None
+        data = path.read_bytes()
+        return None if b"\0" in data else data.decode()
+    except (OSError, UnicodeDecodeError):
+        return None

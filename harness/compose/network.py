@@ -21,7 +21,9 @@ _MACHINE_NAMES = ("host.docker.internal", "gateway.docker.internal", "host.conta
 _HOST_KEYS = ("hostname", "domainname", "dns", "dns_search", "dns_opt", "extra_hosts")
 """The settings that only the container which owns a network can have. The Docker SDK has the same names for them."""
 _DROPPED_KEYS = ("container_name", "ports", "expose", "links", "external_links", "mac_address", "network_mode")
+"""The settings that would clash with the team's own project, or that the run's network replaces."""
 _ADDRESS = r"(?<![\d.])\d+(?:\.\d+){3}(?!\.?\d)"
+"""An IPv4 address, such as that in `peer=172.20.0.2:7000`, but no part of a longer number such as `1.2.3.4.5`."""
 
 
 class Host(NamedTuple):
@@ -44,70 +46,110 @@ def move_to_network(
 ) -> Network:
     """Return the model in the network `name`. `addresses` and `agents` have each node's address and agent container."""
     addresses = add_helper_addresses(original, subnet, addresses)
-    model = json.loads(replace_addresses(json.dumps(original), map_addresses(original, subnet, addresses)))
+    renamed = map_addresses(original, subnet, addresses)
+    model = json.loads(replace_addresses(json.dumps(original), renamed))  # any setting may mention an address
     aliases = _list_aliases(model)
+
     hosts = {}
     for service, settings in model["services"].items():
         mode = settings.get("network_mode", "bridge")
         for key in (*_DROPPED_KEYS, "networks"):
             settings.pop(key, None)
-        if mode == "bridge":
-            # The team's project publishes its ports on this machine. Nothing can connect to a broadcast address.
-            blocked = sorted(list_machine_names(original["services"][service], original["services"]))
-            kept = [f"{host}:{address}" for host, address in _list_extra_hosts(settings) if host not in blocked]
-            settings["extra_hosts"] = [*kept, *(f"{host}:{subnet.broadcast_address}" for host in blocked)]
+        if mode == "bridge":  # the team's project publishes its ports on this machine
+            machine_names = list_machine_names(original["services"][service], original["services"])
+            _block_names(settings, machine_names, subnet)
+
         if service in agents:
-            hosts[service] = Host(aliases[service], {key: settings.pop(key) for key in _HOST_KEYS if key in settings})
+            options = {key: settings.pop(key) for key in _HOST_KEYS if key in settings}
+            hosts[service] = Host(aliases[service], options)
             settings["network_mode"] = f"container:{agents[service]}"
-        elif mode != "bridge":
+        elif mode == "bridge":
+            settings["networks"] = {"default": {"aliases": aliases[service], "ipv4_address": addresses[service]}}
+        else:  # a helper in the network of a node joins that node's agent
             agent = agents.get(mode.removeprefix("service:"))
             settings["network_mode"] = f"container:{agent}" if agent else mode
-        else:
-            settings["networks"] = {"default": {"aliases": aliases[service], "ipv4_address": addresses[service]}}
+
     model["networks"] = {"default": {"name": name, "external": True}}
     return Network(model, hosts, _list_notices(original))
+
+
+def _block_names(service: Model, names: Collection[str], subnet: IPv4Network) -> None:
+    """Let these names resolve to the broadcast address, to which nothing can connect."""
+    kept = [f"{host}:{address}" for host, address in _list_extra_hosts(service) if host not in names]
+    blocked = [f"{host}:{subnet.broadcast_address}" for host in sorted(names)]
+    service["extra_hosts"] = kept + blocked
 
 
 # -- addresses
 
 
 def list_addresses(service: Model) -> list[str]:
-    return [part["ipv4_address"] for part in service.get("networks", {}).values() if part and "ipv4_address" in part]
+    """Return the service's fixed addresses."""
+    networks = filter(None, service.get("networks", {}).values())
+    return [settings["ipv4_address"] for settings in networks if "ipv4_address" in settings]
 
 
 def keep_last_numbers(model: Model, subnet: IPv4Network, nodes: Collection[str]) -> dict[str, str]:
-    """Return addresses that end as the nodes' fixed ones do, if that is possible. Scripts count up from the first."""
-    numbers = {node: int(old.split(".")[-1]) for node in nodes for old in list_addresses(model["services"][node])[:1]}
-    is_possible = len({*numbers.values()} & {*range(2, min(subnet.num_addresses, 256) - 1)}) == len(nodes)
-    return {node: str(subnet[number]) for node, number in numbers.items() if is_possible}
+    """Return addresses that end as the nodes' fixed ones do; none unless that is possible for all nodes.
+
+    Some scripts compute the addresses of the other nodes by counting up from the first.
+    """
+    numbers = {}
+    for node in nodes:
+        if fixed := list_addresses(model["services"][node]):
+            numbers[node] = int(fixed[0].split(".")[-1])
+
+    usable = range(2, min(subnet.num_addresses, 256) - 1)  # without the network, its gateway and the broadcast
+    distinct = {number for number in numbers.values() if number in usable}
+    if len(distinct) != len(nodes):
+        return {}
+    return {node: str(subnet[number]) for node, number in numbers.items()}
 
 
 def add_helper_addresses(model: Model, subnet: IPv4Network, nodes: Mapping[str, str]) -> dict[str, str]:
-    """Return the address of each service that has a network. That of a helper must outlast its restarts too."""
-    addresses = dict(nodes)
+    """Return the address of each service that has a network, given those of the nodes.
+
+    Helpers get fixed addresses too, from the top of the subnet, so that they keep them when they restart.
+    """
     services = model["services"]
     modes = {name: service.get("network_mode", "bridge") for name, service in services.items()}
     helpers = [name for name in services if name not in nodes and modes[name] == "bridge"]
     downwards = (str(subnet[-index]) for index in range(2, subnet.num_addresses - 1))
-    addresses |= zip(helpers, (address for address in downwards if address not in nodes.values()), strict=False)
-    if len(addresses) < len(nodes) + len(helpers):
-        raise UsageError(f"the subnet {subnet} is too small for {len(services)} services: choose one, --subnet")
+    free = (address for address in downwards if address not in nodes.values())
+
+    addresses = dict(nodes)
+    for helper in helpers:
+        address = next(free, None)
+        if address is None:
+            raise UsageError(f"the subnet {subnet} is too small for {len(services)} services: choose one, --subnet")
+        addresses[helper] = address
+
     owners = {name: mode.removeprefix("service:") for name, mode in modes.items() if mode.startswith("service:")}
-    return addresses | {name: addresses[owner] for name, owner in owners.items() if owner in addresses}
+    borrowed = {name: addresses[owner] for name, owner in owners.items() if owner in addresses}
+    return addresses | borrowed
 
 
 def map_addresses(model: Model, subnet: IPv4Network, addresses: Mapping[str, str]) -> dict[str, str]:
-    """Return the replacement of each fixed address and subnet of the model."""
-    pools = [
-        pool for network in model.get("networks", {}).values() for pool in network.get("ipam", {}).get("config", ())
-    ]
-    subnets = {pool["subnet"]: str(subnet) for pool in pools if re.match(_ADDRESS, pool.get("subnet", ""))}
-    return subnets | {old: addresses[name] for name, part in model["services"].items() for old in list_addresses(part)}
+    """Return the replacement of each fixed IPv4 address and subnet of the model."""
+    renamed = {}
+    for network in model.get("networks", {}).values():
+        for pool in network.get("ipam", {}).get("config", ()):
+            if re.match(_ADDRESS, pool.get("subnet", "")):
+                renamed[pool["subnet"]] = str(subnet)
+    for name, service in model["services"].items():
+        for old in list_addresses(service):
+            renamed[old] = addresses[name]
+    return renamed
 
 
 def replace_addresses(text: str, renamed: Mapping[str, str]) -> str:
+    """Replace subnets such as `172.20.0.0/16`, and addresses with or without a prefix length."""
+
     def replace(match: re.Match[str]) -> str:
-        return renamed.get(match[0]) or renamed.get(match[1], match[1]) + (match[2] or "")
+        if match[0] in renamed:
+            return renamed[match[0]]
+        address, prefix_length = match.groups(default="")
+        return renamed.get(address, address) + prefix_length
 
     return re.sub(rf"({_ADDRESS})(/\d+)?", replace, text)
 
@@ -120,10 +162,14 @@ def _list_aliases(model: Model) -> dict[str, list[str]]:
     services = model["services"]
     aliases = {name: [name, services[name].get("container_name", f"{model['name']}-{name}-1")] for name in services}
     for name, service in services.items():
-        aliases[name] += [service["hostname"]] if "hostname" in service else []
+        if "hostname" in service:
+            aliases[name].append(service["hostname"])
         aliases[name] += _list_own_aliases(service)
-        for target, _, alias in (link.partition(":") for link in service.get("links", ())):
+        for link in service.get("links", ()):
+            target, _, alias = link.partition(":")
             aliases[target].append(alias or target)
+
+    # The engine also resolves each name with its network as the domain.
     for name, service in services.items():
         networks = [model["networks"][key]["name"] for key in service.get("networks", ())]
         aliases[name] += [f"{alias}.{network}" for alias in aliases[name] for network in networks]
@@ -131,41 +177,47 @@ def _list_aliases(model: Model) -> dict[str, list[str]]:
 
 
 def _list_own_aliases(service: Model) -> list[str]:
-    return [alias for part in service.get("networks", {}).values() for alias in (part or {}).get("aliases", ())]
+    networks = filter(None, service.get("networks", {}).values())
+    return [alias for settings in networks for alias in settings.get("aliases", ())]
 
 
 def _list_extra_hosts(service: Model) -> list[tuple[str, ...]]:
+    """Return each name with its address. Compose prints a mapping, or a list of `NAME=ADDRESS` or `NAME:ADDRESS`."""
     hosts = service.get("extra_hosts", ())
-    return (
-        [*hosts.items()] if isinstance(hosts, dict) else [tuple(re.split("[=:]", host, maxsplit=1)) for host in hosts]
-    )
+    if isinstance(hosts, dict):
+        return list(hosts.items())
+    return [tuple(re.split("[=:]", host, maxsplit=1)) for host in hosts]
 
 
 def list_machine_names(service: Model, services: Mapping[str, Model]) -> set[str]:
     """Return the names by which the service may reach the machine on which the team's project publishes its ports."""
     hosts = _list_extra_hosts(service)
-    inside = {"127.0.0.1", *(address for other in services.values() for address in list_addresses(other))}
-    names = {*_MACHINE_NAMES} - {alias for other in services.values() for alias in _list_own_aliases(other)}
-    names -= {host for host, address in hosts if address in inside}
-    return names | {host for host, address in hosts if address == HOST_GATEWAY}
+    explicit = {host for host, address in hosts if address == HOST_GATEWAY}
+
+    # A project may use one of the usual names for a container of its own.
+    aliases = {alias for other in services.values() for alias in _list_own_aliases(other)}
+    fixed = {address for other in services.values() for address in list_addresses(other)}
+    redirected = {host for host, address in hosts if address in fixed or address == "127.0.0.1"}
+    implicit = set(_MACHINE_NAMES) - aliases - redirected
+    return explicit | implicit
 
 
 def _list_notices(model: Model) -> list[str]:
+    """Return a sentence for each way in which a run's network differs from what the file asks for."""
+    notices = []
     networks = model.get("networks", {})
+    has_custom_name = any(network.get("name") != f"{model['name']}_{key}" for key, network in networks.items())
+    if len(networks) > 1 or has_custom_name:
+        names = ", ".join(network.get("name", key) for key, network in networks.items())
+        notices.append(f"networks: one private network replaces {names}")
+
     services = model["services"]
-    is_special = len(networks) > 1 or any(
-        part.get("name") != f"{model['name']}_{key}" for key, part in networks.items()
-    )
-    names = ", ".join(part.get("name", key) for key, part in networks.items())
-    used = {
-        name for part in services.values() for name in list_machine_names(part, services) if name in json.dumps(part)
-    }
-    has_fixed_addresses = any(map(list_addresses, services.values()))
-    return [
-        *([f"networks: one private network replaces {names}"] if is_special else []),
-        *(
-            ["fixed addresses: replaced in the Compose file and in mounted files, but not in images"]
-            * has_fixed_addresses
-        ),
-        *(f"{name} leads nowhere in a run; services must reach each other by their names" for name in sorted(used)),
-    ]
+    if any(list_addresses(service) for service in services.values()):
+        notices.append("fixed addresses: replaced in the Compose file and in mounted files, but not in images")
+
+    mentioned = set()
+    for service in services.values():
+        mentioned |= {name for name in list_machine_names(service, services) if name in json.dumps(service)}
+    hint = "services must reach each other by their names"
+    notices += [f"{name} leads nowhere in a run; {hint}" for name in sorted(mentioned)]
+    return notices

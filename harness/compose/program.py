@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import re
 import shutil
 import subprocess
 from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.harness.agent.deadline import Deadline, run_patiently, scale_to_load
 from splitbrain.harness.environments.real.tasks import wait_for_result
@@ -36,30 +35,39 @@ class ComposeFailure(EnvironmentFailure):
 @cache
 def find_program() -> tuple[str, ...]:
     """Return the command that starts Compose. Raises `UsageError` if there is none, or only version 1."""
-    standalone = filter(None, (shutil.which("docker-compose", path=directory) for directory in os.get_exec_path()))
+    # Every entry of PATH is searched, because version 1 may precede a later one.
+    standalone = [shutil.which("docker-compose", path=directory) for directory in os.get_exec_path()]
+    candidates: list[tuple[str, ...]] = [("docker", "compose")]
+    candidates += [(path,) for path in standalone if path]
+
     problem = "Docker Compose is not installed"
-    for command in [("docker", "compose"), *((path,) for path in standalone)]:
-        status, version, _ = _query([*command, "version", "--short"])
-        if status == 0 and not re.match(r"v?1\.", version):
+    for command in candidates:
+        reply = _query([*command, "version", "--short"])
+        if reply.status != 0:
+            continue
+        if not reply.output.startswith(("1.", "v1.")):
             return command
-        if status == 0:
-            problem = f"{command[0]} is Docker Compose {short(version.strip())}"
+        problem = f"{command[0]} is Docker Compose {short(reply.output.strip())}"
     raise UsageError(f"{problem}: install version 2 or later, as `docker compose` or `docker-compose`")
 
 
 def read_model(files: Sequence[Path], services: Sequence[str] = (), profiles: Sequence[str] = ()) -> Model:
     """Return the merged project in the files, or these services with all that they need. Raises `UsageError`."""
-    options = [*(f"--file={file}" for file in files), *(f"--profile={profile}" for profile in profiles)]
+    options = [f"--file={file}" for file in files]
+    options += [f"--profile={profile}" for profile in profiles]
     command = [*find_program(), *options, "config", *services]
     parse: Callable[[str], Model] = json.loads
-    status, text, errors = _query([*command, "--format=json"])
-    if status != 0 and "SSHKey" in errors:  # Compose can print the path of a key only as YAML
+    reply = _query([*command, "--format=json"])
+    if reply.status != 0 and "SSHKey" in reply.errors:  # Compose can print the path of a key only as YAML
         from ruamel.yaml import YAML
 
-        (status, text, errors), parse = _query(command), YAML(typ="safe").load
-    if status != 0:
-        raise UsageError(f"Compose cannot read {' with '.join(map(str, files))}: {_find_last_line(errors)}")
-    model: Model = {"services": {}, **parse(text.replace("$$", "$"))}
+        reply = _query(command)
+        parse = YAML(typ="safe").load
+    if reply.status != 0:
+        raise UsageError(f"Compose cannot read {' with '.join(map(str, files))}: {_find_last_line(reply.errors)}")
+
+    unescaped = reply.output.replace("$$", "$")
+    model: Model = {"services": {}, **parse(unescaped)}
     for service in model["services"].values():
         _repair(service)
     return model
@@ -68,7 +76,8 @@ def read_model(files: Sequence[Path], services: Sequence[str] = (), profiles: Se
 def _repair(service: Model) -> None:
     """Rewrite the values that Compose prints in a form that it does not read."""
     for name, limit in service.get("ulimits", {}).items():
-        service["ulimits"][name] = {"soft": 0, "hard": 0, **limit} if isinstance(limit, dict) else limit
+        if isinstance(limit, dict):
+            service["ulimits"][name] = {"soft": 0, "hard": 0, **limit}
     for name, devices in service.get("blkio_config", {}).items():
         if isinstance(devices, list):
             service["blkio_config"][name] = [{key.lower(): value for key, value in item.items()} for item in devices]
@@ -90,7 +99,8 @@ async def call(
     process = await asyncio.create_subprocess_exec(
         *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **keywords
     )
-    finished = asyncio.create_task(process.communicate(json.dumps(model).replace("$", "$$").encode()))
+    escaped = json.dumps(model).replace("$", "$$")  # or Compose would expand variables a second time
+    finished = asyncio.create_task(process.communicate(escaped.encode()))
     deadline = Deadline(timeout_s)  # its process shows no progress, because the engine does the work
     try:
         await wait_for_result(finished, deadline)
@@ -103,16 +113,24 @@ async def call(
         kill_group(process.pid)
         await asyncio.wait([finished], timeout=_QUERY_TIMEOUT_S)
     if process.returncode != 0:
-        raise ComposeFailure(f"compose {arguments[0]}", finished.result()[0].decode(errors="replace"))
+        output, _ = finished.result()
+        raise ComposeFailure(f"compose {arguments[0]}", output.decode(errors="replace"))
 
 
-def _query(command: Sequence[str]) -> tuple[int | None, str, str]:
-    """Return the exit status, or None if there is none, and the output and the errors."""
+class _Reply(NamedTuple):
+    """The result of a command. `status` is None if it could not be started, or did not finish."""
+
+    status: int | None
+    output: str
+    errors: str
+
+
+def _query(command: Sequence[str]) -> _Reply:
     try:
         done = run_patiently(command, _QUERY_TIMEOUT_S, encoding="utf-8")
     except (OSError, subprocess.TimeoutExpired) as error:
-        return None, "", str(error)
-    return done.returncode, done.stdout, done.stderr
+        return _Reply(None, "", str(error))
+    return _Reply(done.returncode, done.stdout, done.stderr)
 
 
 def _find_last_line(output: str) -> str:

@@ -56,30 +56,37 @@ class Project:
     def find_variables(self) -> dict[str, str]:
         """Return the environment variables that the files interpolate, and that are set."""
         text = "\n".join(file.read_text(encoding="utf-8", errors="replace") for file in self.files)
-        names = re.findall(r"(?<!\$)\$\{?(\w+)", text)
-        return {name: os.environ[name] for name in sorted({*names} & os.environ.keys() - {"PWD", "HOME"})}
+        names = set(re.findall(r"(?<!\$)\$\{?(\w+)", text))  # `$TAG` or `${TAG}`, but not the escaped `$$TAG`
+        names -= {"PWD", "HOME"}  # these differ between checkouts of the same project
+        return {name: os.environ[name] for name in sorted(names) if name in os.environ}
 
     def with_services(self, names: Collection[str]) -> Project:
         """Return the project with these services too, if they belong to inactive profiles. Raises `UsageError`."""
-        if not (missing := [name for name in names if name not in self.services]):
+        missing = [name for name in names if name not in self.services]
+        if not missing:
             return self
         try:
             return self._merge(read_model(self.files, missing))
         except UsageError as error:
-            if (unknown := re.search(r"no such service: (\S+)", str(error))) is None:
+            unknown = re.search(r"no such service: (\S+)", str(error))  # the error quotes Compose
+            if unknown is None:
                 raise
             choices = short(", ".join(self.all_services), 300)
             raise UsageError(f"{self} has no service {unknown[1]}; choose from {choices}") from None
 
     def with_profiles(self, profiles: Collection[str]) -> Project:
         """Return the project with the services of these profiles too. Raises `UsageError`."""
-        return self._merge(read_model(self.files, profiles=sorted(profiles))) if profiles else self
+        if not profiles:
+            return self
+        return self._merge(read_model(self.files, profiles=sorted(profiles)))
 
     def without(self, names: Collection[str]) -> Project:
         services = {name: service for name, service in self.services.items() if name not in names}
         return Project(self.files, self.model | {"services": services})
 
     def _merge(self, more: Model) -> Project:
-        parts = ("services", "networks", "volumes", "secrets", "configs")
         more = expand_hooks(more)
-        return Project(self.files, self.model | {part: self.model.get(part, {}) | more.get(part, {}) for part in parts})
+        model = dict(self.model)
+        for section in ("services", "networks", "volumes", "secrets", "configs"):
+            model[section] = self.model.get(section, {}) | more.get(section, {})
+        return Project(self.files, model)

@@ -35,14 +35,27 @@ def describe_node(
     node["command"] = list(command) or node.get("command")
     node["restart"] = "no"  # the harness applies the policy, so that no node restarts in the middle of a fault
     node.get("deploy", {}).pop("restart_policy", None)
-    # The engine refuses a quota, which the fault `slow` sets, for a container that has a number of CPUs.
-    limits = node.get("deploy", {}).get("resources", {}).get("limits", {})
-    if cpus := max(float(settings.pop("cpus", 0)) for settings in (node, limits)):
-        node["cpu_quota"] = int(cpus * PERIOD_US)
+    _convert_cpus_to_quota(node)
     if launcher is not None:
-        if node.get("entrypoint") is None:  # the engine ignores the image's command if it gets an entry point
-            node.update(
-                entrypoint=image["Config"].get("Entrypoint"), command=node["command"] or image["Config"].get("Cmd")
-            )
-        node.update(entrypoint=[launcher, *(node["entrypoint"] or ())], pid=f"container:{agent}")
+        _prepend_launcher(node, image, launcher)
+        node["pid"] = f"container:{agent}"
     return node
+
+
+def _convert_cpus_to_quota(node: Model) -> None:
+    """The engine refuses a quota, which the fault `slow` sets, for a container that has a number of CPUs."""
+    limits = node.get("deploy", {}).get("resources", {}).get("limits", {})
+    own_cpus = float(node.pop("cpus", 0))
+    deployed_cpus = float(limits.pop("cpus", 0))
+    if cpus := max(own_cpus, deployed_cpus):
+        node["cpu_quota"] = int(cpus * PERIOD_US)
+
+
+def _prepend_launcher(node: Model, image: Model, launcher: str) -> None:
+    """Let the launcher start whatever the container would have started."""
+    entrypoint = node.get("entrypoint")
+    if entrypoint is None:
+        entrypoint = image["Config"].get("Entrypoint")
+        # The engine ignores the image's command if it gets an entry point.
+        node["command"] = node["command"] or image["Config"].get("Cmd")
+    node["entrypoint"] = [launcher, *(entrypoint or ())]

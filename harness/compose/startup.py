@@ -30,18 +30,24 @@ class ServiceState(NamedTuple):
 
 
 def describe_unhealthy(name: str, state: ServiceState) -> str:
-    return f"the health check of {name} does not pass" + f" ({short(state.health_output)})" * bool(state.health_output)
+    description = f"the health check of {name} does not pass"
+    if state.health_output:
+        description += f" ({short(state.health_output)})"
+    return description
 
 
 def is_restarted(service: Model, state: ServiceState) -> bool:
     """Return whether the service has exited in a way after which its restart policy starts it again."""
     policy = _find_restart_policy(service)
-    return (
-        state.exit_code is not None and bool(policy) and not (policy.startswith("on-failure") and not state.exit_code)
-    )
+    if state.exit_code is None or not policy:
+        return False
+    if policy.startswith("on-failure"):
+        return state.exit_code != 0
+    return True
 
 
 def _find_restart_policy(service: Model) -> str:
+    """Return a policy such as `always` or `on-failure:3`; an empty string if the service is never restarted."""
     deployed = service.get("deploy", {}).get("restart_policy")
     policy = str(deployed.get("condition", "any") if deployed else service.get("restart", "no"))
     return "" if policy in ("no", "none") else policy
@@ -49,17 +55,20 @@ def _find_restart_policy(service: Model) -> str:
 
 def guess_jobs(services: Mapping[str, Model], nodes: Collection[str], clients: Collection[str] = ()) -> list[str]:
     """Return the helpers that depend on a node, even through others, and show no sign of being a server."""
+    helpers = [name for name in services if name not in nodes and name not in clients]
+    return [name for name in helpers if _needs_node(name, services, nodes) and not _seems_server(services[name])]
 
-    def is_server(service: Model) -> bool:
-        check = service.get("healthcheck")
-        has_check = check and not check.get("disable") and check.get("test") != ["NONE"]
-        return bool(has_check or service.get("ports") or service.get("expose") or _find_restart_policy(service))
 
-    helpers = [name for name in services if name not in (*nodes, *clients)]
-    return [name for name in helpers if _needs_node(name, services, nodes) and not is_server(services[name])]
+def _seems_server(service: Model) -> bool:
+    """Return whether the service has a setting that suggests that it keeps running."""
+    check = service.get("healthcheck")
+    has_check = check and not check.get("disable") and check.get("test") != ["NONE"]
+    has_ports = service.get("ports") or service.get("expose")
+    return bool(has_check or has_ports or _find_restart_policy(service))
 
 
 def _needs_node(name: str, services: Mapping[str, Model], nodes: Collection[str]) -> bool:
+    """Return whether the service is a node or depends on one, even through others."""
     needs = services.get(name, {}).get("depends_on", ())
     return name in nodes or any(_needs_node(other, services, nodes) for other in needs)
 
@@ -77,17 +86,22 @@ class Dependencies:
 
     def __init__(self, services: Mapping[str, Model], nodes: Collection[str]) -> None:
         self._needs_node = partial(_needs_node, services=services, nodes=nodes)
-        self._needs: dict[str, Model] = {
-            name: {other: need for other, need in service.get("depends_on", {}).items() if other in services}
-            for name, service in services.items()
+        self._needs: dict[str, Model] = {}
+        for name, service in services.items():
+            needs = service.get("depends_on", {})
+            self._needs[name] = {other: need for other, need in needs.items() if other in services}
+
+        init_containers = {
+            other: need
+            for node in nodes
+            for other, need in self._needs[node].items()
+            if need["condition"] == COMPLETED and not self._needs_node(other)
         }
-        needs = [pair for node in nodes for pair in self._needs[node].items()]
-        jobs = {name: need for name, need in needs if need["condition"] == COMPLETED and not self._needs_node(name)}
         for node in nodes:
-            self._needs[node] |= jobs
+            self._needs[node] |= init_containers
 
     def wait_for_job(self, node: str, job: str) -> None:
-        """Let the node wait until the job has finished, unless that needs a node."""
+        """Let the node wait until the job has finished, unless the job itself needs a node."""
         if not self._needs_node(job):
             self._needs[node][job] = {"condition": COMPLETED}
 
@@ -101,14 +115,25 @@ class Dependencies:
             condition = need["condition"]
             if state is None:
                 return self.find_wait(other, states) or f"{other} has not started"
-            if condition == _STARTED or (state.is_healthy if condition == _HEALTHY else state.exit_code == 0):
+            if _is_met(condition, state):
                 continue
-            if state.exit_code is not None and need.get("required", True):
-                raise ServiceExited(other, name)
-            if state.exit_code is None and condition == COMPLETED:
+            if state.exit_code is not None:
+                if need.get("required", True):
+                    raise ServiceExited(other, name)
+                continue
+
+            if condition == COMPLETED:
                 return f"{other} has not finished"
-            if state.exit_code is None and state.is_healthy is None:
+            if state.is_healthy is None:
                 raise EnvironmentFailure(f"{name} waits for {other} to be healthy, but that has no health check")
-            if state.exit_code is None:
-                return describe_unhealthy(other, state)
+            return describe_unhealthy(other, state)
         return None
+
+
+def _is_met(condition: str, state: ServiceState) -> bool:
+    """Return whether a started service meets a condition of `depends_on`."""
+    if condition == _STARTED:
+        return True
+    if condition == _HEALTHY:
+        return bool(state.is_healthy)
+    return state.exit_code == 0

@@ -39,6 +39,8 @@ _ATTRIBUTES = (
 )
 """The attributes that the section may set, under the same names."""
 _TEXTS = ("election", "isolation", "version")
+"""The keys whose values are text, even if YAML reads them as numbers."""
+_KEYS = (*_ATTRIBUTES, *_TEXTS, "client")
 
 
 class _ServiceClient(msgspec.Struct, forbid_unknown_fields=True):
@@ -70,6 +72,7 @@ class ComposeSystem(System):
     project: ClassVar[Project | None] = None
     """The resolved file. The harness sets this attribute."""
     _from_section: ClassVar[set[str]]
+    """The attributes that this class got from its section. The section of a subclass may override them."""
 
     def __init_subclass__(cls) -> None:
         if "compose" in vars(cls):
@@ -93,7 +96,10 @@ class ComposeSystem(System):
 
     @classmethod
     def describe_deployment(cls) -> str:
-        return repr((*map(Path.read_bytes, cls.project.files), cls.project.find_variables())) if cls.project else ""
+        if cls.project is None:
+            return ""
+        contents = [file.read_bytes() for file in cls.project.files]
+        return repr((*contents, cls.project.find_variables()))
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Sequence[str]:
         """Return what replaces the service's `command`; an empty list to keep it."""
@@ -114,7 +120,9 @@ def _create_class(*files: Path) -> type[ComposeSystem]:
 def list_jobs(cls: type[ComposeSystem]) -> Sequence[str]:
     """Return the services that are listed as jobs, or else those that seem to be."""
     assert cls.project is not None
-    return guess_jobs(cls.project.services, cls.nodes, _list_client_services(cls)) if cls.jobs is None else cls.jobs
+    if cls.jobs is not None:
+        return cls.jobs
+    return guess_jobs(cls.project.services, cls.nodes, _list_client_services(cls))
 
 
 def _list_client_services(cls: type[ComposeSystem]) -> list[str]:
@@ -126,39 +134,53 @@ def _select_services(cls: type[ComposeSystem], project: Project) -> Project:
     """Return the project with the services that the adapter names, and with the nodes' profiles active."""
     named = project.with_services([*cls.nodes, *_list_client_services(cls), *(cls.jobs or ())])
     named.with_services(cls.reachable)  # only to find a misspelled name
-    inactive = [named.services[node] for node in cls.nodes if node not in project.services]
-    complete = named.with_profiles({profile for node in inactive for profile in node.get("profiles", ())})
-    replicas = name_replicas(complete.services, cls.nodes)
-    for name in [name for names in replicas.values() if len(names) > 1 for name in names if name in replicas]:
-        raise UsageError(f"{project}: the service {name} has the name of another one's replica; rename it")
-    return guard.leave_out_refused(complete, complete.services.keys() - named.services.keys())
+
+    inactive_nodes = [named.services[node] for node in cls.nodes if node not in project.services]
+    profiles = {profile for node in inactive_nodes for profile in node.get("profiles", ())}
+    complete = named.with_profiles(profiles)
+
+    for service, replicas in name_replicas(complete.services, cls.nodes).items():
+        for name in replicas:
+            if name != service and name in complete.services:
+                raise UsageError(f"{project}: the service {name} has the name of another one's replica; rename it")
+    return guard.leave_out_refused(complete, optional=complete.services.keys() - named.services.keys())
 
 
 def _apply_section(cls: type[ComposeSystem], project: Project) -> None:
     """Set the attributes that the section has, unless the class or one of its bases sets them. Raises `UsageError`."""
     section = project.model.get(SECTION) or {}
-    hints = get_type_hints(ComposeSystem, localns={"ClientPool": object})
-    known = [*_ATTRIBUTES, *_TEXTS, "client"]
-    adapters = [vars(base) for base in cls.__mro__ if base not in ComposeSystem.__mro__]
-    own = {name for names in adapters for name in names.keys() - names.get("_from_section", set())}
     if not isinstance(section, dict):
         raise UsageError(f"{project}: {SECTION} must be a mapping with the keys nodes, port and client")
+
+    types = get_type_hints(ComposeSystem, localns={"ClientPool": object})  # `System` imports that only for mypy
+    set_in_code = _list_set_in_code(cls)
+    cls._from_section = set()
     for key, value in section.items():
-        if key not in known:
-            similar = difflib.get_close_matches(key, known, 1)
-            hint = f"did you mean `{similar[0]}`?" if similar else f"choose from {', '.join(known)}"
+        if key not in _KEYS:
+            similar = difflib.get_close_matches(key, _KEYS, 1)
+            hint = f"did you mean `{similar[0]}`?" if similar else f"choose from {', '.join(_KEYS)}"
             raise UsageError(f"{project}: {SECTION}: unknown key `{short(key)}`; {hint}")
         try:
-            attributes = _convert(key, value, hints, project.file.parent)
+            attributes = _convert(key, value, types, project.file.parent)
         except (msgspec.ValidationError, UsageError) as error:
             raise UsageError(f"{project}: {SECTION}: {key}: {error}") from None
         for name, attribute in attributes.items():
-            if {key, name}.isdisjoint(own):
+            if key not in set_in_code and name not in set_in_code:
                 setattr(cls, name, attribute)
-                cls._from_section = {*vars(cls).get("_from_section", ()), name}
+                cls._from_section.add(name)
 
 
-def _convert(key: str, value: object, hints: Mapping[str, Any], directory: Path) -> dict[str, object]:
+def _list_set_in_code(cls: type[ComposeSystem]) -> set[str]:
+    """Return the attributes and methods that the user's classes define themselves."""
+    names: set[str] = set()
+    for base in cls.__mro__:
+        if base not in ComposeSystem.__mro__:
+            from_section = vars(base).get("_from_section", set())
+            names |= vars(base).keys() - from_section
+    return names
+
+
+def _convert(key: str, value: object, types: Mapping[str, Any], directory: Path) -> dict[str, object]:
     """Return the attributes for one key of the section. An interpolated variable is a string, even for a number."""
     if key == "client":
         client = msgspec.convert(value, str | list[str | int] | _ServiceClient)
@@ -169,8 +191,13 @@ def _convert(key: str, value: object, hints: Mapping[str, Any], directory: Path)
         text = str(msgspec.convert(value, str | int | float))
         if key == "isolation":  # `promised_isolation` takes the level from the setting of that name
             return {"settings": {key: [text]}}
-        return {key: text.encode() if key == "election" else text}
-    kind = get_args(hints[key])[0] if get_origin(hints[key]) is ClassVar else hints[key]
+        if key == "election":
+            return {key: text.encode()}
+        return {key: text}
+
+    kind = types[key]
+    if get_origin(kind) is ClassVar:
+        (kind,) = get_args(kind)
     return {key: msgspec.convert(value, kind, strict=False)}
 
 
@@ -181,18 +208,42 @@ def _validate(cls: type[ComposeSystem], project: Project) -> None:
         typos = difflib.get_close_matches(SECTION, project.model, 1)
         hint = f"correct `{typos[0]}`" if typos else "`splitbrain init --compose FILE` prints one"
         raise UsageError(f"{project} has no section {SECTION}; {hint}")
-    if not cls.nodes or isinstance(cls.nodes, str) or len({*cls.nodes}) < len(cls.nodes):
-        raise UsageError(f"{where}: `nodes` must list the services that get faults, each once")
-    if name := next((name for name in cls.nodes if not re.match(WORD, name)), None):
-        raise UsageError(f"{where}: nodes: {short(repr(name))} must be a service whose name begins with a letter")
+
+    _validate_nodes(cls, where)
     _validate_port(cls, project, where)
-    for key, names in (("jobs", cls.jobs or ()), ("reachable", cls.reachable)):
-        if isinstance(names, str) or {*names} & {*cls.nodes}:
-            raise UsageError(f"{where}: `{key}` must list helpers, which are the services that are not in `nodes`")
-    for name in {*(cls.jobs or ())}.intersection(_list_client_services(cls)):
-        raise UsageError(f"{where}: jobs: {name} runs the clients, and so must keep running; remove it from `jobs`")
+    _validate_helpers(cls, where)
     if not all(posixpath.isabs(path) and path.strip("/") for path in cls.data):
         raise UsageError(f"{where}: `data` must list absolute paths in a node's container, such as /var/lib/kv")
+    _validate_workloads(cls, where)
+
+    command = find_client_command(cls)
+    if command is not None and command.service in cls.nodes:
+        problem = f"the client cannot run in the node {command.service}, which faults kill"
+        raise UsageError(f"{where}: {problem}; name a helper service, which may have the same image")
+    if declares(cls, "role_commands"):
+        raise UsageError(f"--system {cls.__name__}: a node of a Compose file is one container; remove `role_commands`")
+
+
+def _validate_nodes(cls: type[ComposeSystem], where: str) -> None:
+    if not cls.nodes or isinstance(cls.nodes, str) or len(set(cls.nodes)) < len(cls.nodes):
+        raise UsageError(f"{where}: `nodes` must list the services that get faults, each once")
+    invalid_names = (name for name in cls.nodes if not re.match(WORD, name))
+    if name := next(invalid_names, None):
+        raise UsageError(f"{where}: nodes: {short(repr(name))} must be a service whose name begins with a letter")
+
+
+def _validate_helpers(cls: type[ComposeSystem], where: str) -> None:
+    jobs = cls.jobs or ()
+    for key, names in (("jobs", jobs), ("reachable", cls.reachable)):
+        if isinstance(names, str) or set(names) & set(cls.nodes):
+            raise UsageError(f"{where}: `{key}` must list helpers, which are the services that are not in `nodes`")
+    for name in _list_client_services(cls):
+        if name in jobs:
+            problem = f"{name} runs the clients, and so must keep running"
+            raise UsageError(f"{where}: jobs: {problem}; remove it from `jobs`")
+
+
+def _validate_workloads(cls: type[ComposeSystem], where: str) -> None:
     if not cls.workloads:
         raise UsageError(f"{where}: `workloads` is empty; leave it out to use what the client's operations allow")
     try:
@@ -200,24 +251,22 @@ def _validate(cls: type[ComposeSystem], project: Project) -> None:
             WORKLOADS.require(workload)
     except UsageError as error:
         raise UsageError(f"{where}: workloads: {str(error).removeprefix('--workload ')}") from None
-    if (command := find_client_command(cls)) is not None and command.service in cls.nodes:
-        problem = f"the client cannot run in the node {command.service}, which faults kill"
-        raise UsageError(f"{where}: {problem}; name a helper service, which may have the same image")
-    if declares(cls, "role_commands"):
-        raise UsageError(f"--system {cls.__name__}: a node of a Compose file is one container; remove `role_commands`")
 
 
 def _validate_port(cls: type[ComposeSystem], project: Project, where: str) -> None:
     numbers = cls.port.values() if isinstance(cls.port, Mapping) else [cls.port]
-    if not declares(cls, "port") or not all(isinstance(number, int) and 0 < number < 1 << 16 for number in numbers):
+    are_ports = all(isinstance(number, int) and 0 < number <= 65_535 for number in numbers)
+    if not declares(cls, "port") or not are_ports:
         raise UsageError(f"{where}: `port` must be the port at which a node serves clients, inside its container")
     if isinstance(cls.port, Mapping):
-        if cls.port.keys() != {*cls.nodes}:
+        if cls.port.keys() != set(cls.nodes):
             raise UsageError(f"{where}: `port` must have a port for each of {', '.join(cls.nodes)}, and for no other")
         return
-    ports = [port for node in cls.nodes for port in project.services.get(node, {}).get("ports", ())]
-    targets = {port["target"] for port in ports if str(port.get("published")) == str(cls.port)}
-    if targets and all(port["target"] != cls.port for port in ports):
-        raise UsageError(
-            f"{where}: port: {cls.port} is published on this machine; inside the container it is {min(targets)}"
-        )
+
+    # With `ports: ["8001:7000"]`, it is easy to give 8001 instead of 7000.
+    mappings = [mapping for node in cls.nodes for mapping in project.services.get(node, {}).get("ports", ())]
+    is_inside = any(mapping["target"] == cls.port for mapping in mappings)
+    meant = {mapping["target"] for mapping in mappings if str(mapping.get("published")) == str(cls.port)}
+    if meant and not is_inside:
+        problem = f"{cls.port} is published on this machine"
+        raise UsageError(f"{where}: port: {problem}; inside the container it is {min(meant)}")
