@@ -128,7 +128,8 @@ def _describe_unmerged_shards(definition: Definition, jobs: Mapping[str, Job], f
     messages = []
     for index in list_absent_shards(definition.parts):
         keys = [job.key for job in select_shard(list(jobs.values()), index, count) if job.key not in finished_jobs]
-        messages += [f"shard {index} of {count}: {len(keys)} runs were not merged"] if keys else []
+        if keys:
+            messages.append(f"shard {index} of {count}: {len(keys)} runs were not merged")
     return messages
 
 

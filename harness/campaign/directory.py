@@ -52,7 +52,7 @@ CAMPAIGN_FILE = "campaign.json"
 PRUNED_MARKER = "campaign.json.pruned"
 """Replaces `campaign.json` when pruning starts, and remains as long as the directory contains files of the user."""
 RUN_DIRECTORY_PATTERN = r"-?\d{3,}--?\d+(?:\.\d+)?"
-"""The name of the directory of a run."""
+"""The name of the directory of a run, such as `003-42` or `003-42.1`."""
 _RUN_FILES = ("job.json", "row.json", DEFINITION, RESULTS)
 """A directory with one of these files is a run, whatever its name."""
 
@@ -307,7 +307,9 @@ def _compare_with_plan(definition: Definition) -> str | None:
             cells = _blank_axis(cells, axis)
             expected = _blank_axis(expected, axis)
     if plan.axes.nodes == [OPTIONS["nodes"].default] and any(map(SYSTEMS.is_user_code, plan.axes.system)):
-        cells, expected = _blank_axis(cells, "nodes"), _blank_axis(expected, "nodes")  # a Compose file has its own
+        # A Compose file has its own number of nodes.
+        cells = _blank_axis(cells, "nodes")
+        expected = _blank_axis(expected, "nodes")
     if duplicates or cells != expected:
         return "its cells do not match its plan"
     seeds = definition.seeds

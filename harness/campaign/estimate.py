@@ -24,7 +24,9 @@ _ESTIMATE_SAMPLE_SIZE = 50
 _GUESSED_OVERHEAD_S = 10.0
 _GUESSED_SIM_SPEED = 10.0
 """Simulated seconds per second: a low guess, replaced by measurements after the first campaign."""
-_GUESSED_PROGRAM_SPEED, _GUESSED_PROGRAM_OPERATIONS_PER_S, _GUESSED_PROGRAM_STARTUP_S = 20.0, 200.0, 2.0
+_GUESSED_PROGRAM_SPEED = 20.0
+_GUESSED_PROGRAM_OPERATIONS_PER_S = 200.0
+_GUESSED_PROGRAM_STARTUP_S = 2.0
 """Simulated programs take time to start, for their timers, and above all for each operation."""
 
 

@@ -89,7 +89,8 @@ def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, s
     cell = failure.example.cell
     _delete_shrunk(shrunk_directory)
     arguments = ["shrink", str(run), "--directory", str(shrunk_directory)]
-    arguments += ["--signature", str(failure.signature)] if failure.signature else []
+    if failure.signature:
+        arguments += ["--signature", str(failure.signature)]
     arguments += shlex.split(" ".join(user_code_flags(cell.system, cell.workload or "")))
     if _is_shrunk_in_simulator(cell):
         arguments += ["--budget", str(budget_s)]
@@ -97,7 +98,8 @@ def _shrink_run(run: Path, failure: FailureGroup, budget_s: float, plan: Plan, s
         where = "in the simulator"
     else:
         arguments += ["--wall", str(budget_s), *to_arguments(sensitive_settings(cell))]
-        timeout_s, where = budget_s + plan.choose_run_wall_s(0), "on fresh clusters"  # its last run may begin late
+        timeout_s = budget_s + plan.choose_run_wall_s(0)  # its last run may begin late
+        where = "on fresh clusters"
     last_line = _run_splitbrain(arguments, timeout_s, plan.limits.memory_mb)
     summary = read_json(shrunk_directory / SUMMARY, Summary)
     if summary is None or summary.after is None:
@@ -124,7 +126,8 @@ def _run_splitbrain(arguments: Sequence[str], wall_s: float, memory_mb: int) -> 
     """
     children = ChildProcesses()
     with scratch_directory() as scratch:
-        (output := scratch / "output").touch()
+        output = scratch / "output"
+        output.touch()
         process = children.start(arguments, memory_mb, output)
         assert process is not None
         try:

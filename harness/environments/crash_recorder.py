@@ -87,6 +87,7 @@ class CrashRecorder:
         """Set this to the reason if no data is to be copied."""
         self.crashes: defaultdict[str, deque[Crash]] = defaultdict(lambda: deque(maxlen=_MAX_CRASHES))
         self._starts: dict[str, tuple[float, int]] = {}
+        """When each node was last started, and how many unexpected exits it had by then."""
 
     async def record(self, node: str) -> None:
         """Record a crash if the node is down, and has run before. Call this just before each start."""
@@ -95,8 +96,12 @@ class CrashRecorder:
             return
         if (state := await self._inspect(node)).is_running:
             return
-        crashes, (began, exits), now = self.crashes[node], self._starts[node], self._now_ns() / 1e9
-        self._starts[node], number = (now, state.exits), crashes[-1].number + 1 if crashes else 1
+
+        crashes = self.crashes[node]
+        number = crashes[-1].number + 1 if crashes else 1
+        began, exits = self._starts[node]
+        now = self._now_ns() / 1e9
+        self._starts[node] = now, state.exits
         try:
             saved = msgspec.convert(await self._save(node, number, self.no_data is None), _Saved)
         except (EnvironmentFailure, OSError) as error:

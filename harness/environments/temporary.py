@@ -43,7 +43,8 @@ def scratch_directory() -> Iterator[Path]:
     """Yield an empty directory for files that need not be synced, and remove it afterwards."""
     scratch = ScratchDirectory("splitbrain-scratch-", tempfile.gettempdir())
     try:
-        (path := scratch.path / "files").mkdir()  # an empty directory never counts as abandoned
+        path = scratch.path / "files"
+        path.mkdir()  # an empty directory never counts as abandoned
         yield path
     finally:
         with suppress(OSError):  # `heal` tries again

@@ -22,6 +22,8 @@ Commands = Mapping[str, list[str]]
 
 _ROLE_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 """Roles appear in `--nemesis`, and in the names of directories and containers."""
+_OUTSIDE_PATH = r"(?<![\w./:])(?:\.\./?)*/\w[\w./-]*"
+"""The path in `--dir=/var/lib/kv` or in `dir ../shared`, but nothing in `data/log` or in `http://n1/status`."""
 
 
 def ask_adapter(system: System, method: str, node: NodeLocation, argument: object) -> Any:  # noqa: ANN401
@@ -95,7 +97,7 @@ def find_configured_paths(system: System, node: NodeLocation, nodes: Sequence[No
         *system.variables(node, nodes).values(),
         *system.files(node, nodes).values(),
     ]
-    paths = {path for text in texts for path in re.findall(r"(?<![\w./:])(?:\.\./?)*/\w[\w./-]*", text)}
+    paths = {path for text in texts for path in re.findall(_OUTSIDE_PATH, text)}
     return {posixpath.normpath(posixpath.join(node.directory, path)) for path in paths}
 
 
@@ -106,7 +108,11 @@ def defines_upgrade_command(system: System) -> bool:
 
 def format_commands(commands: Commands) -> str:
     """Return the commands as one line of limited length, each after its role."""
-    return "; ".join(f"{role}: " * bool(role) + short(shlex.join(command)) for role, command in commands.items())
+    parts = []
+    for role, command in commands.items():
+        line = short(shlex.join(command))
+        parts.append(f"{role}: {line}" if role else line)
+    return "; ".join(parts)
 
 
 def _is_argv(command: object) -> bool:

@@ -6,7 +6,7 @@ import re
 
 
 def split_compose_files(name: str) -> list[str]:
-    """Return the files in the name of a system."""
+    """Return the files in the name of a system, such as `compose.yaml:test.yml`."""
     return re.split(r"(?:(?<=\.yml)|(?<=\.yaml)):", name)
 
 

@@ -82,7 +82,7 @@ class InstalledSystem(System, ABC):
 async def find_programs(environment: Connections, system: System, is_formed: bool) -> dict[Node, Program]:
     """Return the program of each node that tells its version. The cluster must be healthy.
 
-    A cluster that `is_formed` was started by others, not by the adapter's `command`.
+    `is_formed` says that others have started the cluster, and not the adapter's `command`.
     """
     if not isinstance(system, InstalledSystem):
         return {}

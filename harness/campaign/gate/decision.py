@@ -294,7 +294,10 @@ def _check_coverage(rows: Sequence[Row], required: Coverage) -> list[Finding]:
 
     Faults are counted per cell, and everything else over the whole campaign.
     """
-    findings = [*([_check_faults(rows, required.faults)] if required.faults else []), *_check_requests(rows)]
+    findings = []
+    if required.faults:
+        findings.append(_check_faults(rows, required.faults))
+    findings += _check_requests(rows)
     elections = sum((row.failovers or 0) if row.leader_changes is None else row.leader_changes for row in rows)
     points = [point for system in measure_coverage(rows).values() for point in system.points or ()]
     renames = sum(is_rename_or_deletion(row.point) for row in points)

@@ -49,15 +49,18 @@ def load_plan(path: Path | None, options: Table) -> Plan:
 
 def _rename_compose(table: Table) -> Table:
     """Return the table with the axis `compose` as `system`, for which it is another name."""
-    if not isinstance(axes := table.get("axes"), Mapping) or "compose" not in axes or "system" in axes:
+    axes = table.get("axes")
+    if not isinstance(axes, Mapping) or "compose" not in axes or "system" in axes:
         return table
     return {**table, "axes": {"system" if name == "compose" else name: values for name, values in axes.items()}}
 
 
 def _default_to_docker(table: dict[str, Any]) -> dict[str, Any]:
     """Return the table with `docker` as the default environment if it has a Compose file, which no other can run."""
-    systems = axes.get("system") if isinstance(axes := table.get("axes"), Mapping) else None
-    has_compose = any(is_compose_file(str(name)) for name in (systems if isinstance(systems, list) else [systems]))
+    axes = table.get("axes")
+    systems = axes.get("system") if isinstance(axes, Mapping) else None
+    names = systems if isinstance(systems, list) else [systems]
+    has_compose = any(is_compose_file(str(name)) for name in names)
     return {**table, "axes": {"env": "docker", **table["axes"]}} if has_compose else table
 
 

@@ -201,7 +201,9 @@ class Axes(_Axes):  # type: ignore[misc]  # its fields are generated from `OPTIO
     @model_validator(mode="after")
     def _reject_unknown_faults(self) -> Self:
         """Check the names of faults here, unless an adapter may define them. Those are checked once it is loaded."""
-        for text in self.nemesis if all(system in SYSTEMS for system in self.system) else ():
+        if not all(system in SYSTEMS for system in self.system):
+            return self
+        for text in self.nemesis:
             try:
                 custom = [fault for system in self.system for fault in list_adapter_faults(SYSTEMS[system])]
                 parse_nemesis(text, 1.0, custom)

@@ -24,6 +24,7 @@ _UNITS = {
     "rate": {"/s": 1.0, "": 1.0},
 }
 _SYNTAX = r"\s*(\w+)\s*(<=|>=|<|>)\s*([0-9]{1,15}(?:\.[0-9]{1,15})?)\s*(\S*)\s*"
+"""The metric, the comparison, the number and the unit, as in `p99 <= 2.5 s`."""
 _SYNTAX_HINT = (
     f"write METRIC<NUMBER UNIT, such as p99<500ms, availability>99% or recovery<10s; metrics: {', '.join(_METRICS)}"
 )

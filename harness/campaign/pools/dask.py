@@ -63,7 +63,8 @@ def connect(address: str, keep_all_files: bool, say: Say) -> Callable[[Iterable[
     """
 
     def report_lost_worker(event: tuple[float, Any]) -> None:
-        if isinstance(message := event[1], dict) and message.get("action") == "remove-worker":
+        message = event[1]
+        if isinstance(message, dict) and message.get("action") == "remove-worker":
             say(f"lost the worker {message['worker']}; its unfinished runs wait for another worker")
 
     # A lost scheduler is reported in one line here, not in the many lines of these loggers.

@@ -53,7 +53,9 @@ _HEADER_BYTES = 4096
 
 _GATE_IMAGE = r"failure-\d+\.png"
 _JOB_DIRECTORY = rf"\.?{RUN_DIRECTORY_PATTERN}|latest(\.\d+)?"
+"""Such as `003-42`, `.003-42.1` or `latest`."""
 _LINK = r"latest|\.latest\.[0-9a-f]{8}"
+"""Such as `latest` or `.latest.0a1b2c3d`."""
 
 _TRACE = "trace.jsonl"
 _KNOWN_NODE_FILES = frozenset(
@@ -125,7 +127,8 @@ def list_campaign_files(campaign: Path) -> list[Path]:
     paths = []
     for name, entry in entries.items():
         if entry.is_symlink():
-            paths += [campaign / name] if re.fullmatch(_LINK, name) else []
+            if re.fullmatch(_LINK, name):
+                paths.append(campaign / name)
         elif entry.is_dir() and _is_run(campaign / name):
             paths += append_directory_if_emptied(campaign / name, list_run_files(campaign / name))
     images = [name for name in entries if re.fullmatch(_GATE_IMAGE, name)]
@@ -180,7 +183,8 @@ def _select_generated_files(entries: dict[str, os.DirEntry[str]], names: Iterabl
     paths = []
     for name in names:
         pattern = _HEADER_PATTERNS.get(name) or _HEADER_PATTERNS.get(os.path.splitext(name)[1])
-        for suffix in ("",) if name in _WRITTEN_IN_PLACE else (store.TEMPORARY, ""):
+        suffixes = [""] if name in _WRITTEN_IN_PLACE else [store.TEMPORARY, ""]
+        for suffix in suffixes:
             entry = entries.get(name + suffix)
             if entry and entry.is_file(follow_symlinks=False) and (pattern is None or _has_header(entry.path, pattern)):
                 paths.append(Path(entry.path))

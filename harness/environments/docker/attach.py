@@ -358,7 +358,8 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         await self._refresh_addresses()
         grudge = None
         while grudge is not self._grudge:  # its other addresses may be new, and the nemesis may heal meanwhile
-            await self.cut(grudge := self._grudge)
+            grudge = self._grudge
+            await self.cut(grudge)
 
     def _relocate(self, node: Node, networking: ContainerNetworking) -> Mapping[str, str]:
         """Store where a restarted container is reached, and return the addresses that have changed, old to new.

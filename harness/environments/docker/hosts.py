@@ -12,6 +12,7 @@ from splitbrain.harness.errors import UsageError
 EXAMPLE = "n1=container:etcd-1"
 
 _CONTAINER = r"container:(?P<name>[A-Za-z0-9][A-Za-z0-9_.-]*)"
+"""Such as `container:kv-1`."""
 
 
 def parse_container_hosts(option: str) -> Mapping[Node, str]:

@@ -159,6 +159,9 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
     disks = [Mount(path, source=None, type="tmpfs", tmpfs_size=size) for path, size in spec.disks.items()]
     endpoint = client.api.create_endpoint_config(ipv4_address=spec.address, aliases=list(spec.aliases) or None)
     options: dict[str, Any] = {"hostname": spec.hostname, **spec.options}
+    security_options = ["no-new-privileges"]
+    if "SYS_ADMIN" in spec.capabilities:  # Docker's AppArmor profile forbids all mounts
+        security_options.append("apparmor=unconfined")
     client.containers.create(
         spec.image,
         name=spec.name,
@@ -166,8 +169,7 @@ def create_container(client: DockerClient, spec: ContainerSpec) -> None:
         cap_drop=None if spec.may_change_users else ["ALL"],
         cap_add=["NET_ADMIN", *sorted(spec.capabilities)],
         devices=[FUSE_DEVICE] if spec.mounts_fuse else None,
-        # Docker's AppArmor profile forbids all mounts.
-        security_opt=["no-new-privileges", *(["apparmor=unconfined"] if "SYS_ADMIN" in spec.capabilities else [])],
+        security_opt=security_options,
         network=spec.network,
         networking_config={spec.network: endpoint},
         ports={f"{port}/tcp": (address, 0) for port, address in spec.published.items()},

@@ -220,7 +220,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             obstacles[Capability.MEMBERSHIP] = "`add_member` needs the nodes' own addresses, which cannot be reached"
         if (reason := self.why_no_data(self._system.service)) is not None:
             obstacles[Capability.DATA] = reason
-            obstacles |= {Capability.MEMBERSHIP: reason} if changes_singly(self._system) else {}
+            if changes_singly(self._system):
+                obstacles[Capability.MEMBERSHIP] = reason
         return obstacles
 
     def _find_upgrade_obstacle(self) -> str | None:
@@ -250,10 +251,11 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     async def _find_partition_obstacle(self) -> Mapping[str, str]:
         """Return why partitions would leak, keyed by capability: a node cannot filter its peers' IPv6. Else empty."""
         await self._refresh_addresses()
-        for node in self.nodes if Capability.PARTITION in self.capabilities else ():
-            ipv6_address = next(
-                filter(is_routable_ipv6, self._address_book.source_addresses(set(self.nodes) - {node})), None
-            )
+        if Capability.PARTITION not in self.capabilities:
+            return {}
+        for node in self.nodes:
+            peer_addresses = self._address_book.source_addresses(set(self.nodes) - {node})
+            ipv6_address = next(filter(is_routable_ipv6, peer_addresses), None)
             if ipv6_address is not None and not await self._call_agent(node, "filters_ipv6"):
                 problem = f"a peer of {node} has the IPv6 address {ipv6_address}, but ip6tables does not work on {node}"
                 return {Capability.PARTITION: f"{problem}: install it there, or turn IPv6 off"}
@@ -461,7 +463,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         await self._call_agent(
             node, "start_command", name=name, command=command, variables=variables, stdin=stdin, timeout_s=timeout_s
         )
-        (shortest_s, longest_s), began_ns = _COMMAND_POLL_S, self.now_ns()
+        shortest_s, longest_s = _COMMAND_POLL_S
+        began_ns = self.now_ns()
         while (reply := await self._call_agent(node, "command_result", name=name)) is None:
             waited_s = (self.now_ns() - began_ns) / 1e9
             if waited_s > timeout_s + scale_to_load(_COMMAND_MARGIN_S / 2):
@@ -495,7 +498,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         if self._layers.has_clock:
             await self._layers.set_clock(node, setting)
         elif self._uses_faketime:
-            self._shifted_by_faketime |= {node} if setting.offset_ms else set()
+            if setting.offset_ms:
+                self._shifted_by_faketime.add(node)
             await self._write_node_file(node, FAKETIME_FILE, clock_modes.format_offset(setting))
         else:
             await self._write_node_file(node, self._locations[node].clock, json.dumps(asdict(setting)))
@@ -528,7 +532,8 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             if await self._call_agent(node, "has_wall_deadline"):
                 cause = "libfaketime does not correct its pending timers"
                 return Obstacle(f"a clock fault may have stalled {node}, because {cause}")
-        return Obstacle(reason) if (reason := await self._layers.find_clock_limitation()) else None
+        reason = await self._layers.find_clock_limitation()
+        return Obstacle(reason) if reason else None
 
     async def find_unused(self) -> Mapping[str, str]:
         return await self._layers.find_unused()
@@ -625,9 +630,11 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
             self._call_agent(node, "send", token=token, targets=endpoints) for node, endpoints in targets.items()
         )
         deadline_ns = self.now_ns() + int(_PROBE_TIMEOUT_S * 1e9)
-        while (arrived := await self._collect_probes(token, expected)) != expected and self.now_ns() < deadline_ns:
+        while True:
+            arrived = await self._collect_probes(token, expected)
+            if arrived == expected or self.now_ns() >= deadline_ns:
+                return arrived
             await self.sleep(_PROBE_POLL_S)
-        return arrived
 
     async def find_active_links(self) -> frozenset[Pair]:
         await self._refresh_addresses()
@@ -701,20 +708,21 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return parse_times(text, list_other_logs(self._system.logs), origin_ns)
 
     def _align_clock(self, clock_ns: int, asked_ns: int, own_origin_ns: int) -> int:
-        """Return what a clock that was just read showed at the time 0. That is exact if it may be our own."""
-        return own_origin_ns if asked_ns <= clock_ns - own_origin_ns <= self.now_ns() else clock_ns - asked_ns
+        """Return what a clock that was just read showed at the run's time 0. The result is exact for our own clock."""
+        may_be_own = asked_ns <= clock_ns - own_origin_ns <= self.now_ns()
+        return own_origin_ns if may_be_own else clock_ns - asked_ns
 
     async def _inspect_node(self, node: Node) -> NodeState:
         is_running = (await self.sample_process(node)).is_running
-        return NodeState(
-            is_running, 0 if is_running else len(await self.unexpected_exits(node)), node in self._upgraded
-        )
+        exit_count = 0 if is_running else len(await self.unexpected_exits(node))
+        return NodeState(is_running, exit_count, node in self._upgraded)
 
     async def _save_crash(self, node: Node, number: int, with_data: bool) -> object:
         return await self._call_agent(node, "save_crash", number=number, with_data=with_data)
 
     async def _fetch_crash(self, node: Node, number: int, target: Path) -> None:
-        await self._fetch_file(node, str(await self._call_agent(node, "compress_crash", number=number)), target)
+        archive = await self._call_agent(node, "compress_crash", number=number)
+        await self._fetch_file(node, str(archive), target)
 
     async def _fetch_file(self, node: Node, name: str, target: Path) -> None:
         """Copy one file. A subclass overrides this for a file that the agent does not have."""

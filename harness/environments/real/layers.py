@@ -112,7 +112,9 @@ class NodeLayers:
 
     async def find_clock_limitation(self) -> str | None:
         """Describe a node whose clock was skewed, and whose timers the layer may have left wrong."""
-        for node in self._environment.nodes if self.has_clock else ():
+        if not self.has_clock:
+            return None
+        for node in self._environment.nodes:
             for limitation in msgspec.convert(await self._call(node, CLOCK, "limitations"), list[str]):
                 return f"a clock fault may have stalled {node}, because {short(limitation, 300)}"
         return None

@@ -85,7 +85,8 @@ class Timeout:
 
     def arm(self, future: SimFuture, seconds: float) -> None:
         """Offer "timed out" to the future after `seconds`. Replaces the previous future."""
-        self._future, self._due_ns = future, self._loop.now_ns + int(seconds * 1e9)
+        self._future = future
+        self._due_ns = self._loop.now_ns + int(seconds * 1e9)
         if self._wakeup_ns is None or self._due_ns < self._wakeup_ns:
             self._schedule_wakeup()
 

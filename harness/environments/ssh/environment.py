@@ -69,11 +69,15 @@ class SshEnvironment(AgentEnvironment):
 
     @classmethod
     def why_no_layers(cls, service: str | None) -> str | None:
-        return service and f"it needs a program that splitbrain starts, but systemd starts {service}: define `command`"
+        if not service:
+            return service
+        return f"it needs a program that splitbrain starts, but systemd starts {service}: define `command`"
 
     @classmethod
     def why_no_data(cls, service: str | None) -> str | None:
-        return service and f"this run did not create the data of the service {service}: define `command`"
+        if not service:
+            return service
+        return f"this run did not create the data of the service {service}: define `command`"
 
     # -- setup and teardown
 
@@ -186,7 +190,10 @@ class SshEnvironment(AgentEnvironment):
 
     def _agent_command(self, node: Node) -> list[str]:
         unit = self._system.service
-        return [*super()._agent_command(node), *(["--service", unit] if unit else [])]
+        command = super()._agent_command(node)
+        if unit:
+            command += ["--service", unit]
+        return command
 
     def _find_upgrade_obstacle(self) -> str | None:
         if self._system.service is not None:

@@ -31,6 +31,7 @@ _MACHINE = (
     r"(?::(?P<port>[0-9]+))?"
     r"(?:/(?P<address>[^/\s]+))?"
 )
+"""Such as `root@db1:2222/10.0.0.1` or `[::1]`. Only the host is required."""
 
 
 class SshHost(msgspec.Struct, frozen=True):

@@ -81,7 +81,9 @@ def new_client(host: SshHost, access: SshAccess, say: Callable[[str], None]) -> 
     client = SSHClient()
     # paramiko cannot verify certificates, so a `@cert-authority` vouches for no host. The first line for a host wins.
     for marker, names, key in reversed(lines):
-        for name in names if not marker and key not in revoked else ():
+        if marker or key in revoked:
+            continue
+        for name in names:
             client.get_host_keys().add(name, key.get_name(), key)
     client.set_missing_host_key_policy(UnknownHostPolicy())
     return client
@@ -150,6 +152,7 @@ def _read_ssh_config(path: Path, host: str) -> str:
     result = run_patiently(command, _CONFIG_DEADLINE_S, text=True)
     if result.returncode:
         raise ValueError(" ".join(result.stderr.split()))
+    # ssh prints every setting. Keep the lines that say where and how to log in, such as `port 2222`.
     return "\n".join(re.findall(r"(?m)^(?:hostname|port|user|identityfile) .*", result.stdout))
 
 

@@ -327,7 +327,8 @@ class RaftClient(Client):
         request = _Request(op="transaction", value=steps)
         only_reads = all(step[0] == "read" for step in steps)
         if not only_reads:
-            request.session, request.sequence = self._session, self._advance_sequence()
+            request.session = self._session
+            request.sequence = self._advance_sequence()
         try:
             reply = await self.request(request)
             if not reply.ok:

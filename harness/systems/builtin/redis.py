@@ -74,7 +74,8 @@ class Redis(InstalledSystem):
         appendfsync = "everysec" if self.tuning.get("sync") == "no" else "always"
         lines = [f"port {node.port}", "bind *", "protected-mode no"]
         lines += ["dir data", "appendonly yes", f"appendfsync {appendfsync}"]
-        lines += ["auto-aof-rewrite-min-size 2kb"] if self.tuning.get("rewrites") == "frequent" else []
+        if self.tuning.get("rewrites") == "frequent":
+            lines.append("auto-aof-rewrite-min-size 2kb")
         lines += ["repl-diskless-sync-delay 0"]  # else a primary waits for 5 s before it copies itself to a replica
         lines += [] if node == first else [f"replicaof {first.address} {first.port}"]
         sentinel = _SENTINEL.format(node=node, first=first, quorum=len(nodes) // 2 + 1)
@@ -89,7 +90,9 @@ class Redis(InstalledSystem):
 
     def form(self, nodes: Sequence[NodeLocation]) -> None:
         """Raise until each Sentinel knows all others and all replicas. Before that, there can be no failover."""
-        for node in nodes if self.tuning["failover"] == "sentinel" else ():
+        if self.tuning["failover"] != "sentinel":
+            return
+        for node in nodes:
             with closing(RedisConnection(node.address, node.peer_port, choose_socket_timeout_s(self))) as sentinel:
                 peers = sentinel.execute("SENTINEL", "sentinels", "registers")
                 replicas = sentinel.execute("SENTINEL", "replicas", "registers")

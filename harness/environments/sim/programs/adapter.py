@@ -53,7 +53,8 @@ class AdapterProcess:
 
     def begin_call(self, function: Callable[..., Awaitable[object]], *arguments: object) -> SimFuture:
         """Begin to await `function(*arguments)` in the process, and return a future of the result."""
-        pickler = _CallWriter(buffer := io.BytesIO())
+        buffer = io.BytesIO()
+        pickler = _CallWriter(buffer)
         pickler.persistent_ids = self._persistent_ids
         pickler.dump((function, arguments))
         future = self._calls[number := next(self._numbers)] = SimFuture()
@@ -77,8 +78,12 @@ class AdapterProcess:
         if number == REQUEST:
             self.on_request(*outcome)
             return
-        (result, error), future = pickle.loads(outcome), self._calls.pop(number)
-        future.set_result(result) if error is None else future.set_exception(error)
+        result, error = pickle.loads(outcome)
+        future = self._calls.pop(number)
+        if error is None:
+            future.set_result(result)
+        else:
+            future.set_exception(error)
 
     def _report_exit(self, program: Program, status: int) -> None:
         last_line = "".join(self._host.output.list_last_lines()[-1:]) or "it printed nothing"

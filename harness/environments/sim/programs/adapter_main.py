@@ -39,7 +39,8 @@ from splitbrain.harness.systems.commands import (
 )
 from splitbrain.harness.systems.fault_methods import FaultMethods
 
-SYSTEM, ENVIRONMENT = "system", "environment"
+SYSTEM = "system"
+ENVIRONMENT = "environment"
 """The persistent ids under which calls refer to this process's own adapter and connections."""
 
 REQUEST: Final = 0
@@ -119,7 +120,8 @@ class AdapterSide(AsyncioRuntime, Connections):
         await client.open()
 
     async def has_client_method(self, number: int, name: str) -> bool:
-        return isinstance(client := self._clients[number], HasOptionalMethods) and await client.has_method(name)
+        client = self._clients[number]
+        return isinstance(client, HasOptionalMethods) and await client.has_method(name)
 
     async def call_client(self, number: int, operation: str, arguments: Sequence[object]) -> object:
         return await self._clients[number].call(operation, *arguments)
@@ -137,13 +139,17 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     def _request(self, *arguments: object) -> object:
         """Have the harness call `CustomFaults.control`, and block this thread until it has."""
-        self._requests.append(future := Future[object]())
+        future = Future[object]()
+        self._requests.append(future)
         self._harness.send(pickle.dumps((REQUEST, (len(self._requests) - 1, *arguments))))
         return future.result()
 
     async def complete_request(self, number: int, result: object, error: str | None) -> None:
         future = self._requests[number]
-        future.set_result(result) if error is None else future.set_exception(EnvironmentFailure(error))
+        if error is None:
+            future.set_result(result)
+        else:
+            future.set_exception(EnvironmentFailure(error))
 
     # -- calls from the harness
 

@@ -160,7 +160,8 @@ class Watchdog:
             raise EscapeError(f"it did not finish within {timeout_s:g} s of real time")
         if self._is_real:
             return
-        state, cpu_s = read_process_state(pid := find_pid())
+        pid = find_pid()
+        state, cpu_s = read_process_state(pid)
         used_s = cpu_s - self._previous[1] if self._previous and self._previous[0] == pid else None
         self._previous = pid, cpu_s
         self._used_s += (used_s or 0) * (1 if is_quiet else _WEIGHT_WHILE_CALLING)

@@ -82,9 +82,13 @@ def _split_flags(executable: str, words: list[str], variables: dict[str, str]) -
     while words and words[0].startswith("-"):
         length = 2 if words[0] in ("-W", "-X") else 1
         if match := re.fullmatch(r"-([bBdEIOPqRsSuv]*)([mc])(.*)", words[0], re.DOTALL):  # such as -m, or -um
-            words = [*[f"-{match[1]}"] * bool(match[1]), f"-{match[2]}", *[match[3]] * bool(match[3]), *words[1:]]
-            if not match[1]:
+            leading_flags, mode, attached_argument = match.groups()
+            words = [f"-{mode}", *words[1:]]
+            if attached_argument:
+                words.insert(1, attached_argument)
+            if not leading_flags:
                 break
+            words.insert(0, f"-{leading_flags}")
         try:
             options, rest = getopt.getopt(words[:length], _FLAGS)
         except getopt.GetoptError:

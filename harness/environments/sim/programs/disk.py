@@ -98,7 +98,8 @@ class HostDisk:
         file_id = None if path is None else identify(path)
         is_on_disk = self.mirror is not None and (path is None or self.mirror.knows(file_id))
         due_ns = self._loop.now_ns + _SYNC_NS + int(self._random.random() * _SYNC_JITTER_NS)
-        self._syncs.append(sync := _Sync(file_id, data_only, is_on_disk, due_ns, owner, answer))
+        sync = _Sync(file_id, data_only, is_on_disk, due_ns, owner, answer)
+        self._syncs.append(sync)
         if is_on_disk and self.setting.sync_delay_ms:
             self._counts = self._counts._replace(delayed=self._counts.delayed + 1)
         self._loop.at(self._compute_end_ns(sync), self._finish_sync, sync)
@@ -108,7 +109,9 @@ class HostDisk:
         self._syncs = [sync for sync in self._syncs if sync.owner is not owner]
 
     def _compute_end_ns(self, sync: _Sync) -> int:
-        return sync.due_ns + sync.is_on_disk * int(self.setting.sync_delay_ms * 1e6)
+        if sync.is_on_disk:
+            return sync.due_ns + int(self.setting.sync_delay_ms * 1e6)
+        return sync.due_ns
 
     def _finish_sync(self, sync: _Sync) -> None:
         if sync not in self._syncs or self._loop.now_ns < self._compute_end_ns(sync):
@@ -236,7 +239,8 @@ class DiskMirror:
 
     def before_truncation(self, path: str, size: int) -> None:
         self._catch_up()
-        if isinstance(file := self._find(identify(path)), File) and os.access(path, os.W_OK) and size < 1 << 44:
+        file = self._find(identify(path))
+        if isinstance(file, File) and os.access(path, os.W_OK) and size < 1 << 44:
             self._update_content(file)
             if size != file.size or not size:
                 self._disk.resize(file, size)
@@ -330,8 +334,11 @@ class DiskMirror:
 
     def _scan(self, directory: Inode, path: bytes, known: dict[FileId, Inode]) -> None:
         for name in sorted(os.listdir(path)):
-            status = os.lstat(child := os.path.join(path, name))
-            if (inode := self._inodes.get(file_id := _get_id(status)) or known.get(file_id)) is None:
+            child = os.path.join(path, name)
+            status = os.lstat(child)
+            file_id = _get_id(status)
+            inode = self._inodes.get(file_id) or known.get(file_id)
+            if inode is None:
                 target = os.readlink(child) if stat.S_ISLNK(status.st_mode) else b""
                 inode = self._disk.create_inode(_get_attributes(status), target=target)
                 if not self._is_creating and any(flags & os.O_DSYNC for flags in self._list_open_flags(file_id)):

@@ -67,6 +67,7 @@ _SHUTDOWN_POLL_S = 0.01
 _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
 
 _PACKAGE: Final = r"(.*/(?:site|dist)-packages)/(?:__pycache__/)?(\w+)"
+"""The directory of packages and the top-level name in a path such as `/venv/site-packages/redis/client.py`."""
 
 
 class ProgramEnvironment(SimulatedEnvironment, Programs):
@@ -462,6 +463,7 @@ def _map_distributions(directory: str, modified_ns: int) -> Mapping[str, tuple[s
     distributions = {}
     for record in sorted(Path(directory).glob("*.dist-info/RECORD")):
         name, _, version = record.parent.name.removesuffix(".dist-info").partition("-")
+        # The module `kv` has lines that begin with `kv/`, `kv.py,` or `kv.cpython-311-x86_64-linux-gnu.so,`.
         for module in set(re.findall(r"(?m)^(\w+)(?:/|\.py,|\.[\w.-]*so,)", record.read_text(errors="replace"))):
             distributions[module] = name.lower().replace("_", "-"), version
     return distributions

@@ -16,7 +16,9 @@ Stack = Iterable[tuple[str, int]]
 """The files and lines of a Python stack, innermost first."""
 
 _STANDARD_LIBRARY = r"^<frozen |/lib(64)?/python3\.\d+/(?!(site|dist)-packages/)"
+"""Such as `<frozen os>` or `/usr/lib/python3.11/socket.py`."""
 _DIRECTORY_PREFIX = r"^.*/(site|dist)-packages/|^/proc/self/fd/\d+/"
+"""What messages leave out of a path, such as `/venv/site-packages/` or `/proc/self/fd/7/`."""
 
 _NOT_STATE: Final = r"/proc/|/sys/|/dev/(?!shm/)"
 

@@ -186,7 +186,8 @@ class ForkServer:
     def finish_preloading(self) -> None:
         """End preloading, and discard one process: the first fork has a different heap from all later ones."""
         self._request(None, self._handler)
-        os.kill(pid := self._request(0, self._handler), signal.SIGKILL)
+        pid = self._request(0, self._handler)
+        os.kill(pid, signal.SIGKILL)
         self._request(pid, self._handler)
 
     def fork(self, descriptors: Sequence[int], handler: CallHandler) -> Channel:

@@ -100,7 +100,8 @@ class HostClock:
         self._loop = loop
         self._wall = Skew()
         self._monotonic = Skew()
-        self.started_ns, self.was_read = 0, False
+        self.started_ns = 0
+        self.was_read = False
         """When a program was last started, and whether any has read a clock after its start-up."""
         self._evidence = ClockShift()
 
@@ -164,17 +165,21 @@ class HostOutput:
         self._unfinished = b""
 
     def collect(self, time_ns: int, is_final: bool = False) -> None:
-        """Read what was printed since the last call. An unfinished line waits for its end, unless this `is_final`."""
+        """Read what was printed since the last call. An unfinished line waits for its end, or for the final call."""
         size = os.fstat(self.descriptor).st_size
         if size == self.size and not (is_final and self._unfinished):
             return
         start = max(self.size if size >= self.size else 0, size - _MAX_STEP_BYTES)
-        data = self._unfinished + os.pread(self.descriptor, size - start, start) + b"\n" * is_final
+        data = self._unfinished + os.pread(self.descriptor, size - start, start)
+        if is_final:
+            data += b"\n"
         *complete, unfinished = data.split(b"\n")
-        self.size, self._unfinished = size, unfinished[:MAX_LINE_LENGTH]
+        self.size = size
+        self._unfinished = unfinished[:MAX_LINE_LENGTH]
         for text in map(decode_line, complete):
             if text:
-                self.lines.append(line := PrintedLine(time_ns, text))
+                line = PrintedLine(time_ns, text)
+                self.lines.append(line)
                 self._on_line(line)
 
     def list_last_lines(self) -> tuple[str, ...]:

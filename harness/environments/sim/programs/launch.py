@@ -52,6 +52,7 @@ _FREE_STEPS: Final = 4
 _INSTALLED_DIRECTORY: Final = r"/(site|dist)-packages/?$"
 _MAX_SCANNED_FILES: Final = 500
 _SEARCH_PATH_USE: Final = rb"\bsys\.(meta_)?path\b|\baddsitedir\b|\bfrom sys import .*\bpath\b"
+"""Code that may change where modules are found, such as `sys.path.insert(0, lib)` or `site.addsitedir(lib)`."""
 
 
 class Launch(NamedTuple):
@@ -87,7 +88,8 @@ class Launcher:
     def to_real_path(self, path: str) -> str:
         """Translate a path that may be in a host's directory, so that the harness can use it."""
         for index, directory in enumerate(self._directories):
-            if path == (shown := format_directory(index)) or path.startswith(f"{shown}/"):
+            shown = format_directory(index)
+            if path == shown or path.startswith(f"{shown}/"):
                 return f"{directory}{path.removeprefix(shown)}"
         return path
 
@@ -110,7 +112,8 @@ class Launcher:
     def prepare(self, command: PythonCommand, index: int) -> Launch:
         """Return how to start a command on the host with that index. Raises `EscapeError`."""
         self.cpu.release()  # a new fork server would stay on that CPU
-        (interpreter, local_path), directory = self.describe_interpreter(command), self._directories[index]
+        interpreter, local_path = self.describe_interpreter(command)
+        directory = self._directories[index]
         if (key := (index, interpreter, *command.arguments[:2])) not in self._preloads:
             places = [
                 *(str(directory / self.to_real_path(place)) for place in local_path),
@@ -200,7 +203,8 @@ def find_preloads(arguments: Sequence[str], directory: Path, search_path: Sequen
     if arguments[0] == "-m":  # the module itself is not imported: that might start a server
         main = _find_file(f"{arguments[1]}.__main__", places) or _find_file(arguments[1], places)
         package = arguments[1] if main and main.name == "__main__.py" else arguments[1].rpartition(".")[0]
-        sources += [(main, package)] if main else []
+        if main:
+            sources.append((main, package))
     elif arguments[0] != "-c":
         sources.append((script := directory / arguments[0], ""))
         places[0] = str(script.parent)

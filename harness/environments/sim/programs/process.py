@@ -154,7 +154,9 @@ class Program:
         monotonic_ns, timer_ns, wall_reads, monotonic_reads, ending = reply
         if wall_reads or monotonic_reads:
             self._host.clock.count_reads(wall_reads, monotonic_reads)
-        outputs = [*self._channel.take_outputs(), *([(monotonic_ns, *ending)] if ending else [])]
+        outputs = [*self._channel.take_outputs()]
+        if ending:
+            outputs.append((monotonic_ns, *ending))
         self._apply_outputs(outputs, monotonic_ns, partial(self._schedule_next_step, timer_ns))
 
     def _apply_outputs(self, outputs: Sequence[tuple[Any, ...]], monotonic_ns: int, then: Callable[[], None]) -> None:
@@ -209,7 +211,9 @@ class Program:
         self._host.clock.count_reads(is_wall, not is_wall)
         monotonic_ns, wall_offset_ns = self._host.clock.read_ns()
         self._last_c_reading_ns = max(monotonic_ns, self._last_c_reading_ns + _C_CLOCK_TICK_NS)
-        return self._last_c_reading_ns + is_wall * wall_offset_ns
+        if is_wall:
+            return self._last_c_reading_ns + wall_offset_ns
+        return self._last_c_reading_ns
 
     def _list_mirrors(self) -> Iterator[DiskMirror]:
         return (disk.mirror for disk in self._disks if disk.mirror is not None)

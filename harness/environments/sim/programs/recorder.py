@@ -37,6 +37,7 @@ _MAX_DEPTH = 6
 _MAX_HEX_BYTES = 8
 _LENGTH_SIZES: Final = (4, 8, 2)
 _HTTP: Final = r"(?s)((?:[A-Z]+ \S+ HTTP/1\.[01]|HTTP/1\.[01] \d{3})[^\r\n]*).*?\r\n\r\n(.*)"
+"""The first line of a message, such as `GET /kv HTTP/1.1` or `HTTP/1.1 200 OK`, and its body."""
 _PICKLE_START: Final = rb"\x80[\x02-\x05]"
 
 
@@ -143,7 +144,8 @@ class Recorder:
         if message.source == CLIENTS:
             self._requests[channel] = message
         elif message.destination == CLIENTS and (request := self._requests.get(channel)) is not None:
-            message.request, request.reply = request, request.reply or message
+            message.request = request
+            request.reply = request.reply or message
         if message.source == CLIENTS or message.name == _CONTROL_SEGMENTS["syn"]:
             self._unlisted.add(message)
         else:
@@ -250,7 +252,8 @@ def _decode(data: bytes, depth: int) -> str | None:
     with suppress(Exception):
         if re.match(_PICKLE_START, data):
             return _format(_load_pickle(data), depth)
-        if isinstance(value := msgspec.msgpack.decode(data), dict | list):
+        value = msgspec.msgpack.decode(data)
+        if isinstance(value, dict | list):
             return _format(value, depth)
     return None
 

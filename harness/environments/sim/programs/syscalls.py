@@ -181,7 +181,8 @@ class CallHandler:
         elif number == _TRUNCATE:
             self._machine.before_truncation(_resolve(call.thread, _AT_FDCWD, _read_path(call.thread, first)), second)
         elif number == _FTRUNCATE:
-            if os.lstat(path := _find_descriptor(call.thread, first)).st_mode & 0o200:  # it is open for writing
+            path = _find_descriptor(call.thread, first)
+            if os.lstat(path).st_mode & 0o200:  # it is open for writing
                 self._machine.before_truncation(path, second)
         elif number == _PWRITEV2:
             self._machine.before_synchronous_write(_find_descriptor(call.thread, first))
@@ -253,7 +254,8 @@ def _resolve(pid: int, directory: int, path: str) -> str:
 
 
 def _find_descriptor(pid: int, descriptor: int) -> str:
-    if not os.path.lexists(path := f"/proc/{pid}/fd/{ctypes.c_int(descriptor).value}"):
+    path = f"/proc/{pid}/fd/{ctypes.c_int(descriptor).value}"
+    if not os.path.lexists(path):
         raise OSError(errno.EBADF, os.strerror(errno.EBADF))
     return path
 

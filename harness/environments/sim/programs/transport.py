@@ -107,7 +107,8 @@ class Transport:
                 self._report_unreachable_port(owner, source, destination)
 
         is_broadcast = destination[0].endswith(".255")
-        for node in self._nodes.values() if is_broadcast else filter(None, [self._route(owner.node, destination[0])]):
+        nodes = self._nodes.values() if is_broadcast else [self._route(owner.node, destination[0])]
+        for node in filter(None, nodes):
             link = owner.node, node
             self._send_packet(link, partial(self._admit, link, partial(deliver, node)), data)
 
@@ -165,7 +166,8 @@ class Transport:
             self._jitter[link] = Random(f"{self._seed}/latency/{link[0]}/{link[1]}").random
         now_ns = self.last_sent_ns[link] = self._loop.now_ns
         earliest_ns = min(max(now_ns + _LATENCY_NS, after_ns), now_ns + _MAX_BURST_NS)
-        self._loop.at(arrival_ns := earliest_ns + int(self._jitter[link]() * _JITTER_NS), arrive, packet)
+        arrival_ns = earliest_ns + int(self._jitter[link]() * _JITTER_NS)
+        self._loop.at(arrival_ns, arrive, packet)
         return arrival_ns
 
     def _transmit(self, end: _End, segment: _Segment) -> None:

@@ -26,7 +26,9 @@ _real_ioctl = fcntl.ioctl
 def _borrow_socket(descriptor: int) -> Iterator[Socket]:
     """Yield a socket object without a timeout, which leaves the descriptor as it is."""
     socket = Socket.__new__(Socket)
-    socket._descriptor, socket._endpoint, socket._timeout_s = descriptor, descriptors[descriptor], None
+    socket._descriptor = descriptor
+    socket._endpoint = descriptors[descriptor]
+    socket._timeout_s = None
     try:
         yield socket
     finally:

@@ -210,7 +210,9 @@ class Endpoint:
 
     def _choose_source(self, destination_host: str) -> Address:
         host, port = self.local
-        return (host if host != ANY_HOST else LOOPBACK if is_loopback(destination_host) else own_address), port
+        if host == ANY_HOST:
+            host = LOOPBACK if is_loopback(destination_host) else own_address
+        return host, port
 
     # -- what arrives
 
@@ -253,14 +255,16 @@ class Endpoint:
     def fail(self, error: int) -> None:
         """Break the connection. Linux reports a reset that follows the end of the stream as EPIPE."""
         if self.state != BROKEN:
-            self.state, self.error = BROKEN, errno.EPIPE if self.is_read_closed else error
+            self.error = errno.EPIPE if self.is_read_closed else error
+            self.state = BROKEN
             self.is_read_closed = self.is_write_closed = True
             self.wake_waiters()
 
 
 def join(first: Endpoint, second: Endpoint) -> None:
     """Connect two endpoints of this process."""
-    first.peer, second.peer = second, first
+    first.peer = second
+    second.peer = first
     first.state = second.state = CONNECTED
 
 

@@ -43,7 +43,8 @@ def _sync(name: str, fd: Any) -> None:
     if channel.is_forked_child or stat.S_IFMT(_real["fstat"](descriptor).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
         _real[name](descriptor)  # the harness answers it, as it does for C code
         return
-    copy, number = _real["dup"](descriptor), next(_sync_numbers)  # another thread may close the original
+    copy = _real["dup"](descriptor)  # another thread may close the original
+    number = next(_sync_numbers)
     try:
         channel.emit("sync", number, copy, name == "fdatasync")
         while number not in _sync_errors:
@@ -111,8 +112,10 @@ class _SortedScan:
     def __init__(self, path: Any = ".") -> None:
         with _real["scandir"](path) as scan:
             entries = sorted(scan, key=lambda entry: entry.name)
-        for entry in entries if _real["stat"](path).st_dev == _device else ():
-            _get_status(entry.path, dir_fd=path if isinstance(path, int) else None, follow_symlinks=False)
+        if _real["stat"](path).st_dev == _device:
+            dir_fd = path if isinstance(path, int) else None
+            for entry in entries:
+                _get_status(entry.path, dir_fd=dir_fd, follow_symlinks=False)
         self._entries: Iterator[Any] = iter(entries)
 
     def __iter__(self) -> Self:

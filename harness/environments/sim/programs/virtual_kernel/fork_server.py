@@ -51,7 +51,8 @@ def serve() -> NoReturn:
     """Set up the process, import what the harness asks for, and then fork on request."""
     for old, new in ((0, protocol.CHANNEL_FD), (1, _DESCRIPTOR_SOCKET)):
         os.dup2(old, new)
-        os.dup2(null := os.open(os.devnull, os.O_RDWR), old)
+        null = os.open(os.devnull, os.O_RDWR)
+        os.dup2(null, old)
         os.close(null)
     descriptor_socket = _RealSocket(fileno=_DESCRIPTOR_SOCKET)
     filter_program, vdso_offsets, greenlet_directory = channel.receive()

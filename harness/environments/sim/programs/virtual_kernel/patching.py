@@ -43,5 +43,7 @@ def refuse_functions(module: ModuleType, names: str, reason: str) -> None:
     def refuse(*arguments: object, **keywords: object) -> NoReturn:
         channel.refuse(reason)
 
-    for target in (module, posix) if module is os else (module,):
-        replace_functions(target, dict.fromkeys(names.split(), refuse))
+    refusals = dict.fromkeys(names.split(), refuse)
+    replace_functions(module, refusals)
+    if module is os:
+        replace_functions(posix, refusals)

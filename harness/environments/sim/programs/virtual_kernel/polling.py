@@ -69,14 +69,17 @@ def wait_until_ready(get_masks: Callable[[], Mapping[int, int]], timeout_s: floa
     thread = scheduler.current
     scheduler.count_busy_work(scheduler.POLL_COST)
     scheduler.preempt()
-    while not (ready := _find_ready(masks := get_masks())) and not scheduler.has_passed(deadline_ns):
+    while True:
+        masks = get_masks()
+        ready = _find_ready(masks)
+        if ready or scheduler.has_passed(deadline_ns):
+            return ready
         if not masks.keys() <= descriptors.keys():
             _real_waits[thread] = masks
         try:
             scheduler.wait_in(endpoints.pollers, deadline_ns)
         finally:
             _real_waits.pop(thread, None)
-    return ready
 
 
 def _check_real_waits() -> None:
@@ -190,7 +193,8 @@ class Epoll:
     def _set_mask(self, descriptor: int, mask: int) -> None:
         if mask & select.EPOLLET:
             channel.refuse("it uses edge-triggered epoll")
-        self._masks[descriptor], self._targets[descriptor] = mask, descriptors.get(descriptor)
+        self._masks[descriptor] = mask
+        self._targets[descriptor] = descriptors.get(descriptor)
         for thread in endpoints.pollers:
             scheduler.wake(thread)
 

@@ -50,7 +50,9 @@ def preload(name: str, is_trusted: bool) -> None:
     if get_random_state() != random_state:
         channel.require_node()
     channel.is_preloading = False
-    for added in () if is_trusted else sorted(sys.modules.keys() - known):
+    if is_trusted:
+        return
+    for added in sorted(sys.modules.keys() - known):
         spec = None if "." in added else getattr(sys.modules[added], "__spec__", None)
         if spec is not None and spec.has_location:
             _origins[added] = spec.origin

@@ -45,7 +45,9 @@ def _fork() -> int:
     seed = _entropy.getrandbits(64)
     if (real_pid := fork_for_real()) == 0:
         die_with_parent()
-        _pid, _parent_pid, _entropy = pid, _pid, Random(seed)
+        _parent_pid = _pid
+        _pid = pid
+        _entropy = Random(seed)
         return 0
     _child_statuses[pid] = wait_for_real(real_pid, 0)[1]
     signals.deliver(_signal.SIGCHLD)

@@ -57,7 +57,8 @@ def _execute(arguments: list[str]) -> None:
         sys.path.insert(0, os.path.abspath(arguments[0]))
         vars(runpy)["_run_module_as_main"]("__main__", alter_argv=False)
     else:
-        sys.argv[:], main.__file__ = arguments, os.path.abspath(arguments[0])
+        sys.argv[:] = arguments
+        main.__file__ = os.path.abspath(arguments[0])
         _add_first_directory(os.path.dirname(os.path.realpath(arguments[0])))
         with open(arguments[0], "rb") as file:
             source = file.read()

@@ -113,7 +113,8 @@ def run_signal_handlers() -> None:
 
 def wait_in(waiters: list[Thread], until_ns: int | None) -> None:
     """Block as one of the waiters for an event."""
-    waiters.append(thread := current)
+    thread = current
+    waiters.append(thread)
     try:
         block(until_ns)
     finally:
@@ -194,8 +195,9 @@ def _begin_step(time_ns: int, offset_ns: int, inputs: list[tuple[Any, ...]]) -> 
     vdso.set_monotonic_clock(max(advance_clock(), time_ns))
     for kind, *arguments in inputs:
         input_handlers[kind](*arguments)
-    for thread in _napping if inputs else ():
-        wake(thread)
+    if inputs:
+        for thread in _napping:
+            wake(thread)
     while _timers and _timers[0][0] <= time_ns:
         _, wait_number, thread = heappop(_timers)
         if thread.wait_number == wait_number:
@@ -218,7 +220,8 @@ def _exchange_thread_state(old: Thread, new: Thread) -> None:
     """Exchange what asyncio keeps in the state of the one real thread."""
     from _asyncio import _get_running_loop, _set_running_loop
 
-    old.event_loop, old.generator_hooks = _get_running_loop(), sys.get_asyncgen_hooks()
+    old.event_loop = _get_running_loop()
+    old.generator_hooks = sys.get_asyncgen_hooks()
     _set_running_loop(new.event_loop)
     sys.set_asyncgen_hooks(*new.generator_hooks)
 

@@ -103,7 +103,8 @@ def _wait_for_signal(numbers: Iterable[int]) -> int:
     previous = _set_mask(_signal.SIG_BLOCK, wanted)
     while not (arrived := _pending & wanted):
         scheduler.block()
-    _pending.remove(number := min(arrived))
+    number = min(arrived)
+    _pending.remove(number)
     _set_mask(_signal.SIG_SETMASK, previous)
     return number
 

@@ -59,7 +59,8 @@ class Socket:
     def __init__(self, family: int = -1, type: int = -1, proto: int = -1, fileno: int | None = None) -> None:  # noqa: A002
         channel.require_node()
         if fileno is None:
-            family, type = AF_INET if family == -1 else int(family), SOCK_STREAM if type == -1 else int(type)  # noqa: A001
+            family = AF_INET if family == -1 else int(family)
+            type = SOCK_STREAM if type == -1 else int(type)  # noqa: A001
             if family == _socket.AF_INET6:  # as on a machine without IPv6, for programs that try it first
                 raise build_error(errno.EAFNOSUPPORT)
             if family not in (AF_INET, AF_UNIX) or type & ~_TYPE_FLAGS not in (SOCK_STREAM, SOCK_DGRAM):
@@ -359,7 +360,8 @@ class Socket:
         offset = 0
         for view in views:
             part = data[offset : offset + len(view)]
-            view[: len(part)], offset = part, offset + len(part)
+            view[: len(part)] = part
+            offset += len(part)
         return offset, *rest
 
 

@@ -29,7 +29,8 @@ class Lock:
         if self.may_preempt:
             scheduler.preempt()
         if self._is_held:
-            deadline_ns = scheduler.compute_deadline(0 if not blocking else None if timeout == -1 else timeout)
+            timeout_s = None if timeout == -1 else timeout
+            deadline_ns = scheduler.compute_deadline(timeout_s if blocking else 0)
             if scheduler.has_passed(deadline_ns):
                 scheduler.count_busy_work(scheduler.POLL_COST)
             while self._is_held:
@@ -74,7 +75,8 @@ class RLock:
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         if not self._is_owned() and not self._lock.acquire(blocking, timeout):
             return False
-        self._owner, self._count = scheduler.current.ident, self._count + 1
+        self._owner = scheduler.current.ident
+        self._count += 1
         return True
 
     def release(self) -> None:
