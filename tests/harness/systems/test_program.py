@@ -159,3 +159,11 @@ def test_the_version_follows_a_commands_program_but_not_its_place_or_output(tmp_
 
 def test_an_interpreter_is_not_part_of_the_version(version):
     assert "+" not in version(COMMAND_ADAPTER % ("command", "['/bin/sh', '-c', f'sleep 1; {sys.executable} -V']"))
+
+
+@pytest.mark.parametrize(("version", "declared"), [("1.2", "1.2"), (3, ""), (lambda self: "1.2", "")])
+def test_only_a_string_declares_the_version_even_in_a_later_base(version, declared):
+    mixin = type("Mixin", (), {"version": version})
+    adapter = type("Adapter", (SYSTEMS["redis"], mixin), {})
+    assert adapter.version is version
+    assert SystemVersion("redis", adapter()).declared == declared
