@@ -135,9 +135,8 @@ def _find_misspelled_names(system: type[System]) -> dict[str, str]:
     import difflib
 
     unset = [name for name in dir(System) if name[0] != "_" and getattr(system, name) == getattr(System, name)]
-    matches = {
-        name: difflib.get_close_matches(name, unset, 1, 0.9) for name in dir(system) if not hasattr(System, name)
-    }
+    declared = {*dir(System), *System.__annotations__}  # an optional attribute may have no default
+    matches = {name: difflib.get_close_matches(name, unset, 1, 0.9) for name in dir(system) if name not in declared}
     return {name: similar[0] for name, similar in matches.items() if similar and name[0] != "_"}
 
 

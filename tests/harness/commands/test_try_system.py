@@ -16,3 +16,7 @@ def test_names_that_resemble_an_unset_attribute_are_found():
 
 def test_the_built_in_adapters_have_none():
     assert [_find_misspelled_names(system) for system in SYSTEMS.values()] == [{}] * len(SYSTEMS)
+
+
+def test_version_is_not_taken_for_a_misspelling_of_versions():
+    assert _find_misspelled_names(type("Kv", (System,), {"version": "1.2"})) == {}
