@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS
@@ -158,6 +158,13 @@ class Members:
         await self._cluster.ledger.excuse(node, (EXITS, LOGS), "its member is being removed", until=_REMOVED)
 
 
+class CallError(NamedTuple):
+    """How a call of `add_member` or `remove_member` failed, with the name of the exception's class if it raised one."""
+
+    message: str
+    exception: str | None = None
+
+
 class SingleMembers(Members):
     """Members that `add_member` and `remove_member` change, one at a time. Every step that was requested is completed.
 
@@ -171,7 +178,7 @@ class SingleMembers(Members):
         self._waiting_for: str | None = None
         self._has_added = self._has_late_call = False
         self._confirmations: set[bool] = set()
-        self.call_error: str | None = None
+        self.call_error: CallError | None = None
         """How the last call of the adapter has failed; None if it has succeeded."""
         self.repeats_calls = False
         """Whether to make each call twice, which tests that it can be repeated."""
@@ -188,7 +195,11 @@ class SingleMembers(Members):
         return frozenset(self._environment.nodes) - self._vacant
 
     def find_unfinished_change(self) -> str | None:
-        return None if self.is_complete else self.call_error or self._waiting_for or "a member is being replaced"
+        if self.is_complete:
+            return None
+        if self.call_error is not None:
+            return self.call_error.message
+        return self._waiting_for or "a member is being replaced"
 
     def find_obstacle(self) -> str | None:
         if self._has_late_call:
@@ -267,7 +278,9 @@ class SingleMembers(Members):
         if not leading:
             return None
         members = max(leading, key=lambda status: status.term or 0).members
-        if (is_listed := node in members) == (node not in self._vacant):
+        is_listed = node in members
+        was_member = node not in self._vacant
+        if is_listed == was_member:
             self._waiting_for = f"the leader still reports the members {short(', '.join(map(str, members)))}"
         return is_listed
 
@@ -275,7 +288,8 @@ class SingleMembers(Members):
         """Call one of the adapter's two methods, and return whether it has succeeded."""
         connections = self._environment.admin_connections
         system = self._system
-        for _ in range(1 + self.repeats_calls):
+        call_count = 2 if self.repeats_calls else 1
+        for _ in range(call_count):
             self.call_error = await connections.call_adapter(_call_member_method, system, connections, method, node)
             if self.call_error is not None:
                 return False
@@ -302,7 +316,7 @@ async def _call_transfer(system: System, connections: Connections, member: str) 
     return None if result else f"`transfer` returned {short(repr(result))}"
 
 
-async def _call_member_method(system: System, connections: Connections, method: str, node: Node) -> str | None:
+async def _call_member_method(system: System, connections: Connections, method: str, node: Node) -> CallError | None:
     """Call `add_member` or `remove_member` in a thread. Return how it failed, or None if it has succeeded."""
     import asyncio
 
@@ -311,22 +325,23 @@ async def _call_member_method(system: System, connections: Connections, method: 
     function: Callable[..., object] = getattr(system, method)
     arguments = connections.location(node), [connections.location(name) for name in connections.nodes]
 
-    def run() -> str | None:
+    def run() -> CallError | None:
         try:
             result = function(*arguments)
             result = asyncio.run(result) if iscoroutine(result) else result
         except BaseException as error:  # noqa: BLE001 - the call is repeated
-            return f"`{method}` of {node} raised {_describe_error(error, system)}"
-        return f"`{method}` of {node} returned False" if result is False else None
+            return CallError(f"`{method}` of {node} raised {_describe_error(error, system)}", type(error).__name__)
+        return CallError(f"`{method}` of {node} returned False") if result is False else None
 
     thread = ClientThread()
-    call: Future[str | None] = thread.submit(run)
+    call: Future[CallError | None] = thread.submit(run)
     thread.end()
     done, _ = await asyncio.wait([asyncio.wrap_future(call)], timeout=system.member_timeout_s)
     if done:
         return call.result()
     get_run_state(system).late_member_calls.append(call)
-    return f"`{method}` of {node} did not return within {system.member_timeout_s:g} s, the adapter's `member_timeout_s`"
+    limit = f"{system.member_timeout_s:g} s, the adapter's `member_timeout_s`"
+    return CallError(f"`{method}` of {node} did not return within {limit}")
 
 
 async def _wait_for_late_calls(system: System) -> bool:

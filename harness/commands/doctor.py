@@ -214,7 +214,7 @@ install_filter(struct.pack("HBBI", 0x06, 0, 0, 0x7FFF0000))  # one instruction, 
 def _probe_program_simulator() -> str:
     """Check the platform, Python and greenlet, and that a process may have a seccomp listener. Raises `Missing`."""
     if reason := support.why_unavailable():
-        raise Missing(reason, "pip install greenlet" if "greenlet" in reason else "")
+        raise Missing(reason, "" if support.why_unsupported() else "pip install greenlet")
     try:
         _read_first_output_line(sys.executable, "-P", "-c", _SECCOMP_SCRIPT)
     except Missing as error:

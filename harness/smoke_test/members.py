@@ -81,6 +81,14 @@ async def check_membership(fixture: Fixture) -> str:
     return f"{node} was removed, and joined again without its data"
 
 
+def _has_programming_error(fixture: Fixture) -> bool:
+    """Return whether the change is stuck on an exception of the adapter that no retry is likely to cure."""
+    members = fixture.cluster.members
+    if members.failure or not isinstance(members, SingleMembers) or members.call_error is None:
+        return False
+    return members.call_error.exception in [error.__name__ for error in PROGRAMMING_ERRORS]
+
+
 async def _wait_for_change(fixture: Fixture) -> None:
     environment = fixture.environment
     members = fixture.cluster.members
@@ -88,7 +96,7 @@ async def _wait_for_change(fixture: Fixture) -> None:
     began_ns = plausible_ns = environment.now_ns()
     while not members.is_complete:
         problem = str(members.failure or members.find_unfinished_change() or "`change_members` does not succeed")
-        if not any(f" raised {error.__name__}: " in problem for error in PROGRAMMING_ERRORS):
+        if not _has_programming_error(fixture):
             plausible_ns = environment.now_ns()
         elif environment.now_ns() > plausible_ns + _CONFIRM_MISTAKE_S * 1e9:
             raise StepFailed(problem)

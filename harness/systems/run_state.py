@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from random import Random
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from splitbrain.harness.clients.base import Blocking
 
@@ -22,7 +22,7 @@ class RunState:
     """Decides the random choices of real environments, and of the built-in adapters."""
     client_loops: ClientLoops | None = None
     """The event loops of the adapter's Python clients, once it has had any."""
-    late_member_calls: list[Future[str | None]] = field(default_factory=list)
+    late_member_calls: list[Future[Any]] = field(default_factory=list)
     """The calls of `add_member` and `remove_member` that have timed out, and may still be running."""
 
 

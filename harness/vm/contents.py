@@ -135,9 +135,8 @@ class Contents:
         """Add the files that a command names. The option before a word tells what else that word may stand for."""
         for option, word in pairwise(["", *map(str, words)]):
             self.add_program(word, directory, search_path)
-            is_script = (
-                re.fullmatch(r"-\w*c|-cp", option) is not None
-            )  # as in `sh -ec SCRIPT` or `java -cp a.jar:b.jar`
+            # For example `sh -ec SCRIPT` or `java -cp a.jar:b.jar`.
+            is_script = re.fullmatch(r"-\w*c|-cp", option) is not None
             self.add_shell(word, directory, search_path, is_script)
             if option == "-m":
                 self.modules.add(f"{word}.__main__")

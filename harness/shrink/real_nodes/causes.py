@@ -83,7 +83,7 @@ class Recording(Struct, frozen=True):
     def _plan(self, window: FaultWindow, order: Sequence[Node]) -> PlannedFault:
         """Return the window as a fault that is aimed at ranks, or that chooses its targets again."""
         aim = fault_type(window.fault).aim()
-        (begin_s, end_s) = _find_span(window)
+        begin_s, end_s = _find_span(window)
         request = {name: value for name, value in window.asked.items() if name not in (ON, AT, NODES)}
         if window.lasting:
             return PlannedFault(f"{format_fault(window.fault, request)}:lasting", begin_s, end_s)

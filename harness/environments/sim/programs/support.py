@@ -20,6 +20,13 @@ _MIN_LINUX: Final = (5, 14)
 
 def why_unavailable() -> str | None:
     """Return in one line why programs cannot be simulated here, or None if they can."""
+    if reason := why_unsupported():
+        return reason
+    return None if find_spec("greenlet") else missing_package(ImportError(name="greenlet"))
+
+
+def why_unsupported() -> str | None:
+    """Return why this platform or this Python cannot simulate programs, whatever is installed; else None."""
     if reason := needs_linux():
         return f"simulating a program {reason}"
     system = os.uname()
@@ -27,9 +34,7 @@ def why_unavailable() -> str | None:
         return f"simulating a program needs x86-64, and this machine is {system.machine}"
     if tuple(map(int, re.findall(r"\d+", system.release)[:2])) < _MIN_LINUX:
         return f"simulating a program needs Linux {_format(_MIN_LINUX)} or later, and this is {system.release}"
-    if reason := describe_unsupported_python(sys.implementation.name, sys.version_info[:2]):
-        return reason
-    return None if find_spec("greenlet") else missing_package(ImportError(name="greenlet"))
+    return describe_unsupported_python(sys.implementation.name, sys.version_info[:2])
 
 
 def describe_unsupported_python(implementation: str, version: tuple[int, ...]) -> str | None:

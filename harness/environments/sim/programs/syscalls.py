@@ -175,7 +175,7 @@ class CallHandler:
     def _inspect(self, call: Notification) -> None:
         """Note a call that the real kernel is going to carry out, or raise `EscapeError` if it must not."""
         number = call.call.number
-        (first, second, *_) = call.arguments
+        first, second, *_ = call.arguments
         if number in _NAME_CHANGES:
             self._machine.before_name_change()
         elif number == _TRUNCATE:
@@ -225,7 +225,7 @@ class CallHandler:
 
     def _read_clock(self, call: Notification) -> None:
         number = call.call.number
-        (first, second, *_) = call.arguments
+        first, second, *_ = call.arguments
         seconds, nanoseconds = divmod(
             self._machine.read_clock_ns(is_wall=number != _CLOCK_GETTIME or first & 0xFFFFFFFF in _WALL_CLOCKS), 10**9
         )
