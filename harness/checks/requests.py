@@ -177,16 +177,23 @@ class Requests:
         return profiles.MIX if was_replaced_by_random_faults else own.name
 
     def _list_profiles(self, own: Request) -> Iterator[Request]:
-        """Yield the seed's own profile, and the other profiles that were requested or stood in for it."""
+        """Yield a request for each profile that some seed may have. `own` says what became of this seed's profile.
+
+        Only the profiles that the user has named, as in `explore:power`, are required.
+        """
         explore = self._test.explore
         assert explore
         named = explore.profiles
 
         attempted = {own.name: own}
-        is_replaced_by_mix = not own.count and self.profile == profiles.MIX
-        # Such a stand-in lacks faults that `mix` must have if the user names it.
+
+        # If the seed's profile was not possible, random faults took its place, which counts as a run of `mix`. But they
+        # are only those of the replaced profile, so they do not satisfy a user who has named `mix`.
+        has_own_happened = own.count > 0
+        is_replaced_by_mix = not has_own_happened and self.profile == profiles.MIX
         if is_replaced_by_mix and profiles.MIX not in named:
             attempted[profiles.MIX] = Request(PROFILE, profiles.MIX, count=1, evidence=f"random faults, not {own.name}")
+        # `points` names a group of profiles, and any of them satisfies it.
         if own.name in profiles.POINT_PROFILES and profiles.POINTS in named:
             attempted[profiles.POINTS] = replace(own, name=profiles.POINTS)
 

@@ -202,7 +202,7 @@ class Sweep(Struct):
         Once all are tried, look for the points that runs have seen elsewhere, and that no episode has hit.
         """
         reachable = self.reachable.get(activity, [])
-        if crashes[0] in ERRORS:
+        if all(crash in ERRORS for crash in crashes):
             crashes = self._select_neglected_errors(profile, crashes, reachable or self.seen)
         costs = {
             (point, crash): self._compute_cost(profile, activity, point, crash)
@@ -221,15 +221,20 @@ class Sweep(Struct):
                 return Aim(KILL, _ANY_POINT, tuple(others), random.getrandbits(32), is_guess=True)
 
         crash = random.choice([kind for (_, kind), cost in costs.items() if cost == lowest])
+        # The cost of an untried point is about its rank, so an unknown point up to that rank is just as good.
         max_rank = _LAST_RANK if has_tried_all else lowest.amount
         aim = self._aim(profile, activity, crash, lowest, max_rank, random)
 
+        # If earlier episodes have waited in vain for all the targets, this one should give up sooner.
         targets = {point for point, kind in costs if kind == crash and aim.matches(point)}
         is_guess = targets.issubset(self.absent.get(activity, ()))
+        # When no known point is left, let the nodes serve for a long time once, to discover rare points.
         is_survey = profile == SERVICE and has_tried_all and activity not in self.surveyed
         aim = replace(aim, is_guess=is_guess, is_survey=is_survey)
         if profile == RECOVERY:
-            aim = self._add_first_crash(aim, random, is_repeat=lowest > _SECOND_KILL)
+            is_repeat = lowest > _SECOND_KILL  # even the best points have had their second kill
+            aim = self._add_first_crash(aim, random, is_repeat)
+        # Several calls may share a point. Aim at those that were crashed least often.
         return self._skip_tried_contexts(profile, activity, aim)
 
     def _skip_tried_contexts(self, profile: str, activity: str, aim: Aim) -> Aim:

@@ -212,14 +212,15 @@ class FinalReads:
         """Repeat final operations at the nodes that have answered none. Return the problem if one should, but does not.
 
         If only the leader may serve, or the node is excused, silence is no problem. But it is recorded unless `status`
-        vouches for the node.
+        vouches for the node. The attempts end at the deadline, or once there are more exits than `exit_count`.
         """
         cluster = self._cluster
-        absent = self._observations.absent
+        absent = self._observations.absent  # damaged nodes that are allowed not to work
         keys = self._list_keys()[-1:]  # one key is enough to show that a node serves
         first_index = len(self._recorder.events())
         shared = self._list_shared_operations()
-        required = cluster.served_ns.keys() & cluster.list_required()
+        ever_served = cluster.served_ns.keys()
+        required = ever_served & cluster.list_required()
 
         def select_silent(nodes: Sequence[Node]) -> list[Node]:
             return [node for node in nodes if cluster.served_ns.get(node, -1) < since_ns]

@@ -144,12 +144,18 @@ class ClusterSeries:
         """Return whether to go on after the latest cluster, which had these results."""
         if not _has_passed(results):
             return False
-        if self._cluster_count == 1 or self._source.substitutes.is_pending:
-            return True
+        if self._cluster_count == 1:
+            return True  # that was the control, so no first start has been crashed yet
+        if self._source.substitutes.is_pending:
+            return True  # a recorded call did not come, and the other calls at its point must be tried instead
+
         if results.faults:
+            # Faults without a crash point mean that the run has given up on points, so a new cluster would add nothing.
             has_hit_point = any(row.point for row in results.faults)
             return has_hit_point and self._now_ns() < self._deadline_ns
-        # The retry of a failed point misses if a fix has removed the point. That is no reason to give up.
+
+        # The cluster missed its point. Retries of points that failed in earlier runs, which the results list as
+        # requests, do not count towards the limit: they are bound to miss if a fix has removed the point.
         retries = sum(request.count for request in results.requests if request.kind == POINT)
         return self._misses < MAX_INCOMPLETE_ROUNDS + retries
 

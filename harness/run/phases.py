@@ -1,7 +1,15 @@
 """The phases of a run, in order. Start reading the harness here.
 
-The phases record a history and observations, and decide nothing. Afterwards `run.runner` has both judged, and saves the
-results.
+    set up          start the nodes, and wait until they form a healthy cluster
+    main phase      run the workload and the nemesis until the time limit
+    lasting faults  if some faults are to stay active, see whether the cluster serves every key despite them
+    heal and read   end all faults, wait until the cluster is healthy, and read every key
+    closing faults  if the test has restarts, restart once more and read again
+    custom checks   run the adapter's own checks, while the nodes are still there
+    tear down       fetch the logs, and remove the nodes
+
+The phases record a history, and *observations*: what the history does not show, such as the exits of nodes. Afterwards,
+`run.runner` derives the verdict from both.
 """
 
 from __future__ import annotations
@@ -19,24 +27,25 @@ from splitbrain.harness.run.session import Session
 
 async def run_phases(session: Session) -> None:
     """Start a cluster, work on it under faults, see whether it recovers, and remove it whatever happens."""
-    first_start = prepare_first_start(session)
+    first_start = prepare_first_start(session)  # None, unless a node is to crash before the cluster has formed
     async with Teardown(session), abort_on_failure(session):
         await start_nodes(session)
         if not await form_cluster(session, first_start):
+            # That crash has kept the cluster from forming, which the checks will report.
             await collect_observations(session, workers=())
             return
 
         actors = await create_actors(session)
         final_phase = FinalPhase(session, actors)
         with closing(actors.nemesis):
-            # Scenarios and most profiles of `explore` repeat the phases below in short rounds instead.
-            has_played_rounds = await try_rounds(session, actors, final_phase, first_start)
-            if not has_played_rounds:
+            # A scenario, or a profile of `explore`, replaces the block below by many short rounds of faults and reads.
+            is_tested = await try_rounds(session, actors, final_phase, first_start)
+            if not is_tested:
                 await run_main_phase(session, actors)
                 await final_phase.run_lasting_faults()
                 await final_phase.heal_and_read()
                 await final_phase.run_closing_faults()
                 await final_phase.watch_restarted_nodes()
-                actors.nemesis.close()
+                actors.nemesis.close()  # no late fault may disturb the checks
                 await final_phase.run_custom_checks()
         await collect_observations(session, actors.workers)

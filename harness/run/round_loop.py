@@ -82,23 +82,28 @@ class _RoundLoop(msgspec.Struct):
         with closing(create_player(session, self.source, self.actors.nemesis, self.actors.faults)) as player:
             while True:
                 script = await self._choose_script()
-                is_early_crash = awaits_first_update(script.steps) and not session.observations.rounds
+                is_early_crash = self._is_early_crash(script)
                 played = await self._play_round(player, script, is_early_crash)
 
                 has_failed = await self._has_failed()
                 self.source.note_outcome(played, has_failed)
-                if has_failed or session.observations.missing_update:
+                accepts_no_updates = session.observations.missing_update is not None
+                if has_failed or accepts_no_updates:
                     return
-                # Clients have hardly worked before an early crash, so that round is never the only one.
-                wants_more = is_early_crash or self._needs_another_round()
-                if not wants_more or not session.workload.is_repeatable:
+                if not self._needs_another_round(is_early_crash):
                     break
                 _begin_next_round(session)
 
-        if session.first_event:  # a later round may have destroyed the data of an earlier one, so read all keys
+        # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
+        has_earlier_keys = session.first_event > 0
+        if has_earlier_keys:
             session.first_event = 0
             await self.final_phase.read()
         await self.final_phase.watch_restarted_nodes()
+
+    def _is_early_crash(self, script: Script) -> bool:
+        """Return whether the script crashes a new cluster right after its first update, before it has synced much."""
+        return awaits_first_update(script.steps) and not self.session.observations.rounds
 
     async def _choose_script(self) -> Script:
         session = self.session
@@ -139,10 +144,15 @@ class _RoundLoop(msgspec.Struct):
             client_nodes=client_nodes if session.policy.watches_exits else 0,
         )
 
-    def _needs_another_round(self) -> bool:
-        if self.session.test.crashes_first_start:
-            return False  # the next round needs a new cluster
-        return self.source.needs_another_round(self.session.observations.rounds)
+    def _needs_another_round(self, was_early_crash: bool) -> bool:
+        session = self.session
+        if was_early_crash:  # clients have hardly worked yet
+            is_wanted = True
+        elif session.test.crashes_first_start:  # the next round needs a new cluster
+            is_wanted = False
+        else:
+            is_wanted = self.source.needs_another_round(session.observations.rounds)
+        return is_wanted and session.workload.is_repeatable
 
     async def _has_failed(self) -> bool:
         """Return whether a round is known to have failed."""

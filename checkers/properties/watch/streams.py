@@ -46,9 +46,11 @@ class _Watcher:
             revision = event[0]
             # Most events advance the stream, and so cannot break any of these guarantees.
             if revision <= self._newest or revision <= self._promised:
-                if not self._check_unique(poll, event) or not self._check_resumable(poll, event):
+                is_new = self._check_unique(poll, event) and self._check_resumable(poll, event)
+                if not is_new:  # it has been reported, unless the store is allowed to redeliver
                     continue
-                if self._check_ordered(poll, event) and self._check_atomic(poll, event):
+                is_in_place = self._check_ordered(poll, event) and self._check_atomic(poll, event)
+                if is_in_place:
                     self._check_progress_was_true(poll, event)
 
             self.delivered[event] = poll
@@ -56,11 +58,13 @@ class _Watcher:
                 self._newest = revision
                 self._newest_poll = poll
 
+        # The poll that brought the stream to its position is the evidence against a wrong claim below.
         advanced_by = self._newest_poll if self._newest > self._promised else self._promising_poll
+        # With `through`, the store promises that no event up to that revision is still to come.
         if reply.through is not None and self._check_progress_advances(poll, reply.through, advanced_by):
             self._promised = reply.through
             self._promising_poll = poll
-        if reply.expired is not None:
+        if reply.expired is not None:  # the store has ended the stream, having compacted up to that revision
             self._check_expiry_is_needed(poll, reply.expired, advanced_by)
 
     def _check_unique(self, poll: Poll, event: Change) -> bool:
