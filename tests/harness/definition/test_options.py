@@ -96,6 +96,6 @@ def test_no_class_declares_a_timeout_or_an_optional_setting_again():
     # `Variation` keeps the one that a profile has replaced.
     others = sorted((cls, name) for cls, name in declarations if cls != "System")
     assert [pair for pair in others if pair[1] != "client"] == [
-        ("Variation", "operation_timeout_s"),
         ("Test", "operation_timeout_s"),
+        ("Variation", "operation_timeout_s"),
     ]
