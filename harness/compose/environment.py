@@ -452,7 +452,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return next(filter(None, port_problems), None)
 
     async def _note_exit(self, helper: str, code: int) -> None:
-        """Record that a helper has exited during the startup. Raises an error if the run cannot go on after that."""
+        """Record that a helper has exited during the startup. Raises an error if the run cannot continue after that."""
         if helper == self._client_service:
             hint = "keep it running, as with `command: [sleep, infinity]`"
             raise UsageError(f"the client's service {helper} {await self._describe_exit(helper)}; {hint}")

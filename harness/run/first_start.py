@@ -137,11 +137,11 @@ class ClusterSeries:
             self.control = observations
             self._deadline_ns = self._now_ns() + int(self._test.time_limit_s * 1e9)
         else:
-            self.control.hits = observations.hits  # the next cluster goes on counting from here
+            self.control.hits = observations.hits  # the next cluster continues to count from here
             self._misses = 0 if results.faults else self._misses + 1
 
     def needs_another_cluster(self, results: Results) -> bool:
-        """Return whether to go on after the latest cluster, which had these results."""
+        """Return whether to continue after the latest cluster, which had these results."""
         if not _has_passed(results):
             return False
         if self._cluster_count == 1:

@@ -70,7 +70,7 @@ def _add_faults(
     """Combine the operations with the faults of the test's schedule, or with random faults if it has none.
 
     The generator also ends the main phase, normally at the time limit. A schedule with overtime or late faults ends
-    later. Random faults go on while one is unproved and, for a limited time, while one has not been injected yet.
+    later. Random faults continue while one is unproved and, for a limited time, while one is yet to be injected.
     """
     limit_s = session.test.time_limit_s
     if session.test.schedule is not None:

@@ -26,8 +26,8 @@ from splitbrain.harness.vm.tools import SYSTEM_PATH, call
 
 _NEVER = (
     r"/(proc|sys|dev|run|usr/share/(doc|man|info|locale))(/.*)?"  # such as /proc/cpuinfo or /usr/share/man
-    r"|/etc/(g?shadow|passwd|group|hosts)"  # secret, or written anew for the guest
-    r"|.*\.(pyc|a|jmod)"  # bytecode, which is compiled anew, and what only linkers read
+    r"|/etc/(g?shadow|passwd|group|hosts)"  # secret, or written again for the guest
+    r"|.*\.(pyc|a|jmod)"  # bytecode, which is compiled again, and what only linkers read
 )
 """The paths that are never copied."""
 _PYTHON = r"python[\d.]*"

@@ -264,7 +264,7 @@ def _list_node_processes(directory: Path) -> list[int]:
 
 
 def _freeze_all_except(pids: Sequence[int]) -> None:
-    """Stop the other processes. The layers and the kernel work for the command, so they go on, with its priority."""
+    """Stop the other processes. The layers and the kernel work for the command, so they run with its priority."""
     for pid in set(_list_processes()) - set(pids):
         with suppress(OSError):
             if not re.search(_LAYER_OR_SUPERVISOR, Path(f"/proc/{pid}/cmdline").read_bytes()):
@@ -314,7 +314,7 @@ def _run_command(words: Sequence[str]) -> int | None:
         for _ in range(_COMMAND_TIMEOUT_S):
             with suppress(subprocess.TimeoutExpired):
                 return command.wait(1)
-            _send("progress")  # the host takes silence for a hang
+            _send("progress")  # the host treats silence as a hang
     return None
 
 

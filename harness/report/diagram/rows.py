@@ -246,8 +246,8 @@ def _describe_send(messages: Sequence[Message]) -> str:
         if message.drops and message.is_reliable and message.deliveries:
             missed[f"dropped, {message.drops[0]}, and retransmitted"].append(message.destination)
         elif message.drops:
-            fate = "a copy dropped" if message.deliveries else "dropped"
-            missed[f"{fate}, {message.drops[0]}"].append(message.destination)
+            loss = "a copy dropped" if message.deliveries else "dropped"
+            missed[f"{loss}, {message.drops[0]}"].append(message.destination)
         elif not message.deliveries and message.destination != CLIENTS:
             missed["not received"].append(message.destination)
     destinations = ", ".join("client" if sent.destination == CLIENTS else sent.destination for sent in messages)
