@@ -178,7 +178,7 @@ class _Register:
     def describe_miss(self, read: Operation, missed: Sequence[Update], *, is_repeated: bool, is_stuck: bool) -> Miss:
         """Return the miss of a read. Reads must be given in order of their returns.
 
-        If it `is_repeated`, reads that do not overlap missed the same write. If the register `is_stuck`, they also
+        With `is_repeated`, reads that do not overlap missed the same write. With `is_stuck`, they also
         missed writes that were made in the meantime, and later reads do not. A read that is known to be stale is
         remembered, and counts as evidence for later ones.
         """

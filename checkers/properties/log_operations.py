@@ -47,7 +47,7 @@ class Poll(Struct, gc=False):
     """The records that a poll returned from one log. Without records, it only sets the position of its consumer.
 
     `start` is the offset at which it had to begin, if that is known: the one requested, or the position after the
-    `previous` poll of its consumer. If it `may_be_rewound`, the next poll may instead begin at the first record of the
+    `previous` poll of its consumer. With `may_be_rewound`, the next poll may instead begin at the first record of the
     log, since the file does not show whether an `assign` in between had `:seek-to-beginning?`.
     """
 

@@ -21,7 +21,7 @@ Path = Sequence[int | Link]
 class LevelGraph:
     """The graph that a level requires to be acyclic.
 
-    Unless it `has_cycle`, `order` lists its nodes in topological order, and `position` maps each node to its index in
+    Unless it has a cycle, `order` lists its nodes in topological order, and `position` maps each node to its index in
     `order`. Each of the `write_orders` adds a ww dependency. With `commits_in_real_time_order`, the graph is
     stricter than the level: each writer commits between its call and its return, so a cycle proves nothing.
     """

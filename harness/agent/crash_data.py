@@ -52,7 +52,10 @@ class CrashData:
         if shutil.disk_usage(self._copies).free < _MIN_FREE_BYTES:
             raise OSError(f"less than {_MIN_FREE_BYTES >> 30} GiB of the node's disk was free")
         path = self._copies / f"{number:09}.tar"
-        write(path) if write else write_archive(path, _list_entries(bytes(self._data)))
+        if write:
+            write(path)
+        else:
+            write_archive(path, _list_entries(bytes(self._data)))
         total = 0
         for copy in sorted(self._copies.glob("*.tar"), reverse=True):
             if (total := total + copy.stat().st_size) > _MAX_TOTAL_BYTES:

@@ -56,7 +56,10 @@ class DataFiles:
         count = len(self._match(ALL_FILES))
         self._data.mkdir(exist_ok=True)
         for path in self._data.iterdir():
-            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
         self.remove_copies()
         return count
 

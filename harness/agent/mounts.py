@@ -100,5 +100,8 @@ def _attach_copy(path: Path, namespace: int, target: Path) -> None:
     for mount, tree in {target: copy, **trees}.items():
         if not mount.exists():
             mount.parent.mkdir(parents=True, exist_ok=True)
-            mount.mkdir() if stat.S_ISDIR(os.fstat(tree).st_mode) else mount.touch()
+            if stat.S_ISDIR(os.fstat(tree).st_mode):
+                mount.mkdir()
+            else:
+                mount.touch()
         libc.system_call(_MOVE_MOUNT, tree, b"", _AT_FDCWD, bytes(mount), _MOVE_MOUNT_F_EMPTY_PATH)

@@ -84,7 +84,8 @@ def find_campaign(store: Path, text: str) -> CampaignDirectory:
     for path in (Path(text), store / text):
         if os.path.exists(path / CAMPAIGN_FILE):
             _reject_symlink(path)
-        if (real := path.resolve()).is_dir() and (entry := _read_entry(real.parent, real.name)) is not None:
+        real = path.resolve()
+        if real.is_dir() and (entry := _read_entry(real.parent, real.name)) is not None:
             return entry.campaign
     names = [campaign.name for campaign in list_campaigns(store)]
     hint = f"; the latest are {', '.join(names[-5:])}" if names else ""

@@ -38,7 +38,7 @@ class FileOperation(msgspec.Struct, frozen=True):
 class Crash(msgspec.Struct, frozen=True, kw_only=True):
     """The content of `crash-NUMBER.json`. Times are in seconds on the history's clock.
 
-    The node's process was started at `began`, and had ended by `time`; by itself if it `has_exited`. `operations` is
+    The node's process was started at `began`, and had ended by `time`; `has_exited` means by itself. `operations` is
     None without the disk layer. `no_data` says why there is no `crash-NUMBER.tar.gz`, unless there is one. `left_out`
     counts the node's other crashes before the failure that were not kept.
     """
@@ -94,7 +94,8 @@ class CrashRecorder:
         if node not in self._starts:
             self._starts[node] = self._now_ns() / 1e9, 0
             return
-        if (state := await self._inspect(node)).is_running:
+        state = await self._inspect(node)
+        if state.is_running:
             return
 
         crashes = self.crashes[node]

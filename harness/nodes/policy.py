@@ -1,4 +1,4 @@
-"""How a run is paced and watched. Each environment supplies a `Policy`, and the session follows it."""
+"""How a run is paced and watched. Each environment supplies a `Policy`, and the phases follow it."""
 
 from __future__ import annotations
 

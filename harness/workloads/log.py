@@ -110,8 +110,10 @@ class Log(Workload):
             if event.type == "ok" and event.f == "append":
                 ends[event.key] = event.value
                 is_complete[event.key] = False
-            elif (last := _find_last_polled(event)) is not None and type(end := ends.get(event.key)) is int:
-                is_complete[event.key] |= last >= end
+            elif (last := _find_last_polled(event)) is not None:
+                end = ends.get(event.key)
+                if type(end) is int and last >= end:
+                    is_complete[event.key] = True
         return [key for key in keys if not is_complete.get(key)]
 
     def starved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:

@@ -107,7 +107,8 @@ def list_foreign_pids() -> list[int]:
     pids = []
     for pid in all_pids():
         with suppress(OSError):  # it has ended
-            pids += [pid] if Path(f"/proc/{pid}/mountinfo").read_bytes().split()[:1] != [own] else []
+            if Path(f"/proc/{pid}/mountinfo").read_bytes().split()[:1] != [own]:
+                pids.append(pid)
     return pids
 
 

@@ -329,7 +329,8 @@ class _Pruner:
 
     def _remove_dangling_links(self, folder: Path) -> None:
         """Remove the links to deleted runs, and the folder itself if it is then empty and is not the store."""
-        paths = [link for name in LINKS if (link := folder / name).is_symlink() and not self._exists(link)]
+        links = [folder / name for name in LINKS]
+        paths = [link for link in links if link.is_symlink() and not self._exists(link)]
         if folder != self._store and all(
             path in paths or str(path) in self._deleted_paths for path in folder.iterdir()
         ):

@@ -74,8 +74,9 @@ def _build_workload(name: str, path: Path, options: CheckOptions) -> Workload:
     workload.isolation = flags.isolation or workload.isolation
     if flags.consistency:
         workload.consistency = None if flags.consistency == LINEARIZABLE else flags.consistency
-    if workload.consistency in (EVENTUAL, *RELAXATIONS) and not workload.can_check(weaker := workload.consistency):
-        raise UsageError(f"--workload {name}: cannot check the consistency {weaker}; use --consistency linearizable")
+    level = workload.consistency
+    if level in (EVENTUAL, *RELAXATIONS) and not workload.can_check(level):
+        raise UsageError(f"--workload {name}: cannot check the consistency {level}; use --consistency linearizable")
     return workload
 
 

@@ -125,7 +125,8 @@ class ContainerCommand(ExecChannel):
         stdin: str,
     ) -> None:
         super().__init__(client, container, command, variables, has_input=bool(stdin))
-        self._outputs = (BoundedOutput(), BoundedOutput())
+        self._kept_stdout = BoundedOutput()
+        self._kept_stderr = BoundedOutput()
         self._status: int | None = None
         self._is_closed = False
         if stdin:
@@ -140,7 +141,9 @@ class ContainerCommand(ExecChannel):
         """Collect the output until the command exits or is closed. Raises OSError if the engine loses track of it."""
         try:
             while frame := self.receive_frame():
-                self._outputs[frame[0] != STDOUT].append(frame[1])
+                stream, data = frame
+                output = self._kept_stdout if stream == STDOUT else self._kept_stderr
+                output.append(data)
             if not self._is_closed:
                 self._status = self._wait_for_exit_code()
         except OSError:
@@ -149,11 +152,13 @@ class ContainerCommand(ExecChannel):
 
     def _wait_for_exit_code(self) -> int:
         deadline = Deadline(_EXIT_CODE_TIMEOUT_S)
-        while (state := self._client.api.exec_inspect(self._execution))["Running"] or state["ExitCode"] is None:
+        while True:
+            state = self._client.api.exec_inspect(self._execution)
+            if not state["Running"] and state["ExitCode"] is not None:
+                return int(state["ExitCode"])
             if deadline.has_passed():
                 raise ConnectionResetError("the connection to the command was lost")
             time.sleep(_POLL_S)
-        return int(state["ExitCode"])
 
     def close(self) -> None:
         self._is_closed = True
@@ -161,7 +166,8 @@ class ContainerCommand(ExecChannel):
 
     def result(self) -> CommandResult:
         """Return the output so far, with the exit status if there is one."""
-        stdout, stderr = (output.text() for output in self._outputs)
+        stdout = self._kept_stdout.text()
+        stderr = self._kept_stderr.text()
         if self._status and stdout.startswith(_START_ERROR):
             return CommandResult(NOT_STARTED, stderr=stdout)
         return CommandResult(self._status, stdout, stderr)

@@ -126,7 +126,8 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
     async def _create_role_containers(self, node: Node) -> None:
         """Create a container for each role, with the node's current version."""
         version = "upgraded" if node in self._upgraded else "program"
-        version += f"-{len(self._created[node])}" if self._current[node] else ""
+        if self._current[node]:
+            version += f"-{len(self._created[node])}"
         self._current[node] = {
             role: await self._create_node_container(node, f"{version}-{role}" if role else version, command)
             for role, command in self._read_commands(node).items()

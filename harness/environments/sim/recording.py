@@ -23,7 +23,7 @@ class Message(msgspec.Struct, eq=False):
 
     `is_heartbeat` also holds for the reply to a heartbeat. A client's request has its `reply`, once there is one.
 
-    A program's reply to a client also has its `request`. A message that `is_reliable` is retransmitted after a drop.
+    A program's reply to a client also has its `request`. A reliable message is retransmitted after a drop.
     `folded_name` is what to call it where it is only counted, if not by its `name`.
     """
 

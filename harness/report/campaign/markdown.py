@@ -79,7 +79,8 @@ def render_failure_table(
         for failure in listed
     ]
     for header, describe in {**columns, "found with": _join_conditions}.items():
-        if any(cells := [describe(failure) for failure in listed]):
+        cells = [describe(failure) for failure in listed]
+        if any(cells):
             headers.append(header)
             rows = [[*row, cell] for row, cell in zip(rows, cells, strict=True)]
     return render_table(headers, rows)

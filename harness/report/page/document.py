@@ -23,7 +23,7 @@ from splitbrain.harness.report.page.charts import PageData
 class Chart(NamedTuple):
     """A chart of the page, drawn by the script of the same name. It is omitted if `is_shown` returns False.
 
-    A chart that `is_statistical` says nothing about the few operations of a shrunk run.
+    A statistical chart says nothing about the few operations of a shrunk run.
     """
 
     name: str

@@ -108,7 +108,8 @@ class PostgreSQL(InstalledSystem):
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:
         copy = _INITIALIZE if node == nodes[0] else _COPY.format(nodes[0])
         segment_mb, options = (1, _FREQUENT_CHECKPOINTS) if self.tuning.get("checkpoints") == "frequent" else (16, "")
-        options += " -c synchronous_commit=off" if self.tuning.get("sync") == "no" else ""
+        if self.tuning.get("sync") == "no":
+            options += " -c synchronous_commit=off"
         script = _START.replace("COPY", copy).replace("PORT", str(node.port)).replace("OPTIONS", options)
         return {"start.sh": script.replace("SEGMENT_MB", str(segment_mb))}
 

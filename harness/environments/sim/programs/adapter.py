@@ -57,7 +57,8 @@ class AdapterProcess:
         pickler = _CallWriter(buffer)
         pickler.persistent_ids = self._persistent_ids
         pickler.dump((function, arguments))
-        future = self._calls[number := next(self._numbers)] = SimFuture()
+        number = next(self._numbers)
+        future = self._calls[number] = SimFuture()
         message = pickle.dumps((number, buffer.getvalue()))
         self.program.post("socket", "receive_datagram", HARNESS_SOCKET_ID, message, None)
         return future
@@ -106,7 +107,8 @@ def _prepare_launch(host: Host, system: System) -> Launch:
     variables = {"PYTHONPATH": ":".join([str(Path(__file__).parents[5]), os.environ.get("PYTHONPATH", "")])}
     interpreter, _ = launcher.describe_interpreter(PythonCommand(sys.executable, (), arguments, variables))
     module = sys.modules[type(system).__module__]
-    sources = [(Path(file), module.__package__ or "")] if (file := getattr(module, "__file__", None)) else []
+    file = getattr(module, "__file__", None)
+    sources = [(Path(file), module.__package__ or "")] if file else []
     preloads = (*find_installed_imports(sources, search_path), *system.libraries)
     server = launcher.lease.get(interpreter, preloads, _HARNESS_MODULES)
     return Launch(server, arguments, {}, os.getcwd(), has_harness_socket=True)

@@ -137,7 +137,7 @@ class Channel:
 
 
 class Watchdog:
-    """Watches one step. A process that `is_real` may compute and sleep until the timeout.
+    """Watches one step. A real process may compute and sleep until the timeout.
 
     `timeout_s` is one of the system under test. Without it, the harness's own applies, which follows the load.
     """
@@ -152,7 +152,8 @@ class Watchdog:
 
     def check(self, find_pid: Callable[[], int], is_quiet: bool) -> None:
         """Raise `EscapeError` if the process is stuck. `is_quiet` means that it has made no call for a period."""
-        if (now_s := time.monotonic()) - self._checked_s < CHECK_PERIOD_S and not is_quiet:
+        now_s = time.monotonic()
+        if now_s - self._checked_s < CHECK_PERIOD_S and not is_quiet:
             return
         self._checked_s = now_s
         timeout_s = self._timeout_s or scale_to_load(_REPLY_TIMEOUT_S)

@@ -50,7 +50,8 @@ def parse_command(command: Sequence[str], variables: Mapping[str, str], director
             words = _split_shell_command(words[2])
         else:
             script = words[0] if "/" in words[0] else executable
-            words = [*interpreter, script, *words[1:]] if (interpreter := _read_shebang(executable)) else []
+            interpreter = _read_shebang(executable)
+            words = [*interpreter, script, *words[1:]] if interpreter else []
     return None
 
 

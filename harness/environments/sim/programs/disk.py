@@ -42,7 +42,7 @@ _CHUNK_BYTES: Final = 64 * PAGE_SIZE
 
 
 class _Sync(NamedTuple):
-    """A sync in progress, of one file or of all. Faults affect it only if it `is_on_disk`."""
+    """A sync in progress, of one file or of all. Faults affect it only if it is on the simulated disk."""
 
     file_id: FileId | None
     data_only: bool

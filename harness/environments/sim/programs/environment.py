@@ -197,7 +197,8 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
             try:
                 (directory / name).mkdir(parents=True, exist_ok=True)
                 for log in self._system.logs:
-                    if (path := node.host.directory / log).is_file():
+                    path = node.host.directory / log
+                    if path.is_file():
                         shutil.copyfile(path, directory / name / path.name)
                 write_printed_lines(directory / name / PRINTED_LINES, node.host.output.lines)
             except OSError as error:

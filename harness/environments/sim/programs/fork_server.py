@@ -56,7 +56,7 @@ class Interpreter(NamedTuple):
 
 
 class _ServerMachine:
-    """The `Machine` of a fork server. While it `is_preloading`, nothing may depend on a node."""
+    """The `Machine` of a fork server. While it preloads modules, nothing may depend on a node."""
 
     def __init__(self) -> None:
         self.opened_paths: set[str] = set()

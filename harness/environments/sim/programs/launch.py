@@ -206,7 +206,8 @@ def find_preloads(arguments: Sequence[str], directory: Path, search_path: Sequen
         if main:
             sources.append((main, package))
     elif arguments[0] != "-c":
-        sources.append((script := directory / arguments[0], ""))
+        script = directory / arguments[0]
+        sources.append((script, ""))
         places[0] = str(script.parent)
     return find_installed_imports(sources, places)
 
@@ -273,5 +274,6 @@ def _list_names(statement: ast.stmt, package: str) -> Iterator[str]:
         yield from (alias.name for alias in statement.names)
     elif isinstance(statement, ast.ImportFrom) and (package or not statement.level):
         base = package.rsplit(".", statement.level - 1)[:1] if statement.level else []
-        yield (module := ".".join(filter(None, [*base, statement.module])))
+        module = ".".join(filter(None, [*base, statement.module]))
+        yield module
         yield from (f"{module}.{alias.name}" for alias in statement.names if alias.name != "*")

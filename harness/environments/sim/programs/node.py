@@ -142,7 +142,8 @@ class ProgramNode:
             program.post("signal", int(signal.SIGTERM))
 
     def pause(self, role: str = NO_ROLE) -> bool:
-        for program in (selected := self._select(role)).values():
+        selected = self._select(role)
+        for program in selected.values():
             program.is_paused = True
         return bool(selected)
 

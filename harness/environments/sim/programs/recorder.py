@@ -246,7 +246,8 @@ def _decode(data: bytes, depth: int) -> str | None:
     if http := re.match(_HTTP, text):
         body = data.partition(b"\r\n\r\n")[2]
         return f"{http[1]} {_decode(body, depth - 1) or f'{len(body):,} bytes'}" if body and depth > 0 else http[1]
-    if (line := " ".join(text.split())).isprintable() and "\ufffd" not in line:
+    line = " ".join(text.split())
+    if line.isprintable() and "\ufffd" not in line:
         return line or None
     # A program may send anything, and the decoders have no common type of error.
     with suppress(Exception):

@@ -132,7 +132,7 @@ def build_filter() -> bytes:
 class CallHandler:
     """Answers the calls of one process and its children.
 
-    A process that `is_real` is a setup command in another language. It may do anything but open sockets.
+    A real process is a setup command in another language. It may do anything but open sockets.
     """
 
     def __init__(self, machine: Machine, entropy: Random, is_real: bool = False) -> None:

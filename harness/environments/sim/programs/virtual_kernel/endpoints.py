@@ -270,7 +270,8 @@ def join(first: Endpoint, second: Endpoint) -> None:
 
 def _find_free_port(kind: int) -> int:
     for _ in _EPHEMERAL_PORTS:
-        if (kind, port := _EPHEMERAL_PORTS[next(_port_numbers) % len(_EPHEMERAL_PORTS)]) not in _by_port:
+        port = _EPHEMERAL_PORTS[next(_port_numbers) % len(_EPHEMERAL_PORTS)]
+        if (kind, port) not in _by_port:
             return port
     raise build_error(errno.EADDRNOTAVAIL)
 
