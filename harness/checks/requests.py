@@ -187,8 +187,8 @@ class Requests:
 
         attempted = {own.name: own}
 
-        # If the seed's profile was not possible, random faults took its place, which counts as a run of `mix`. But they
-        # are only those of the replaced profile, so they do not satisfy a user who has named `mix`.
+        # If a profile's episodes cannot be played, the run injects their few types of fault at random times instead.
+        # That counts as `mix`, unless the user has named `mix`, and so expects faults of every type.
         has_own_happened = own.count > 0
         is_replaced_by_mix = not has_own_happened and self.profile == profiles.MIX
         if is_replaced_by_mix and profiles.MIX not in named:

@@ -233,7 +233,7 @@ class Sweep(Struct):
         aim = replace(aim, is_guess=is_guess, is_survey=is_survey)
         if profile == RECOVERY:
             is_repeat = lowest > _SECOND_KILL  # even the best points have had their second kill
-            aim = self._add_first_crash(aim, random, is_repeat)
+            aim = self._plan_recovery(aim, random, is_repeat)
         # Several calls may share a point. Aim at those that were crashed least often.
         return self._skip_tried_contexts(profile, activity, aim)
 
@@ -243,7 +243,7 @@ class Sweep(Struct):
         skipped = {point: self.contexts.list_skipped(profile, activity, point, aim.crash) for point in points}
         return replace(aim, skipped_contexts=skipped)
 
-    def _add_first_crash(self, aim: Aim, random: Random, is_repeat: bool) -> Aim:
+    def _plan_recovery(self, aim: Aim, random: Random, is_repeat: bool) -> Aim:
         """Let most recoveries begin with a crash at a point of normal service.
 
         There are too many pairs of points to try each. So once the aim would only repeat an earlier crash, it is often

@@ -147,7 +147,9 @@ class ClusterSeries:
         if self._cluster_count == 1:
             return True  # that was the control, so no first start has been crashed yet
         if self._source.substitutes.is_pending:
-            return True  # a recorded call did not come, and the other calls at its point must be tried instead
+            # The last cluster was to repeat the crash of an earlier run, but the program now comes to that crash point
+            # in other ways (`nemesis.substitution`). Each of them gets a cluster, since any may still have the bug.
+            return True
 
         if results.faults:
             # Faults without a crash point mean that the run has given up on points, so a new cluster would add nothing.

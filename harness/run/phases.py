@@ -5,6 +5,7 @@
     lasting faults  if some faults are to stay active, see whether the cluster serves every key despite them
     heal and read   end all faults, wait until the cluster is healthy, and read every key
     closing faults  if the test has restarts, restart once more and read again
+    late exits      read again if a node that was restarted exits soon afterwards
     custom checks   run the adapter's own checks, while the nodes are still there
     tear down       fetch the logs, and remove the nodes
 
@@ -38,7 +39,7 @@ async def run_phases(session: Session) -> None:
         actors = await create_actors(session)
         final_phase = FinalPhase(session, actors)
         with closing(actors.nemesis):
-            # A scenario, or a profile of `explore`, replaces the block below by many short rounds of faults and reads.
+            # Scenarios and most profiles play short rounds. The block below is for tests that have none, or give up.
             is_tested = await try_rounds(session, actors, final_phase, first_start)
             if not is_tested:
                 await run_main_phase(session, actors)
