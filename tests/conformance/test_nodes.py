@@ -123,7 +123,8 @@ def test_damage_survives_a_power_failure_and_the_harness_meets_no_crash_point(lo
     steps += ["stop wipe", "wait 0.5s", "stop partition", "wait 2s"]
     steps += ["wait up to 10s for n1 to reach /write log/", "start damage:delete:file=identity on source"]
     steps += ["stop damage", *in_turn("disk:lose on n1")]
-    results = play(tmp_path, f"{PAXOS}:Paxos", local, steps)
+    # The node must relearn its votes from its peers. If it synced them, it might also make the damage durable.
+    results = play(tmp_path, f"{PAXOS}:Paxos", local, steps, "--tuning", "intact-log=recover")
     points = {row["fault"]: row["point"]["name"] for row in results["faults"] if "point" in row}
     assert points.keys() == {"partition", "damage"}
     assert not any("unlink" in name or "identity" in name for name in points.values())

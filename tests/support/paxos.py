@@ -35,6 +35,7 @@ class Paxos(System):
     settings = {
         "missing-log": ["recover", "vote"],
         "short-log": ["recover", "refuse", "serve"],
+        "intact-log": ["serve", "recover"],
         "sigterm": ["exit", "ignore", "crash", "panic", "fail"],
     }
     fatal_log_patterns = ["FATAL"]

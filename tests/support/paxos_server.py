@@ -1,8 +1,9 @@
 """Registers replicated with Paxos (CASPaxos), whose nodes may or may not notice that they have lost data.
 
-    paxos_server.py NUMBER MISSING_LOG SHORT_LOG ON_SIGTERM ADDRESS...
+    paxos_server.py NUMBER MISSING_LOG SHORT_LOG INTACT_LOG ON_SIGTERM ADDRESS...
 
-A proposer asks only as many acceptors as it needs, itself first, so every update is on a bare majority.
+A proposer asks only as many acceptors as it needs, itself first, so every update is on a bare majority. Nothing is
+synced, so a power failure can leave a log that looks intact but lacks votes. Only INTACT_LOG=recover survives that.
 """
 
 import asyncio
@@ -18,7 +19,7 @@ from pathlib import Path
 
 PORT, PEER_TIMEOUT_S = 7000, 0.15
 CLIENT_TIMEOUT_S = 0.8
-number, missing_log, short_log, on_sigterm, *addresses = sys.argv[1:]
+number, missing_log, short_log, intact_log, on_sigterm, *addresses = sys.argv[1:]
 peers = [address for index, address in enumerate(addresses) if index != int(number)]
 log, length = Path("data/log"), Path("data/length")
 registers = {}  # key -> [promised ballot, accepted ballot, value]
@@ -49,7 +50,7 @@ def load():
     is_short = not (length.exists() and length.read_bytes().isdigit()) or len(intact) < int(length.read_bytes())
     if not (is_short and short_log == "refuse"):
         log.write_bytes(intact)
-    return short_log if is_short else "serve"
+    return short_log if is_short else intact_log
 
 
 async def call(address, *request):
