@@ -10,7 +10,6 @@ import re
 import warnings
 from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -20,6 +19,7 @@ from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, OPTIONS, OptionalSettings, Settings, declare
 from splitbrain.harness.definition.presets import Variation
+from splitbrain.harness.definition.revisions import Revision
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.generator.explicit import Operations
@@ -90,9 +90,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     If there is a `variation`, then the test includes what was drawn for its seed (`definition.variation`).
     `explore` is the request of `--nemesis explore`. The main phase ends early after `max_operations`.
 
-    `behaviour_revision` selects how the harness behaves, because a stored seed must keep giving the same simulation.
-    In revision 2, episodes begin after an update and may hold a node for long, and removed members may linger. It is
-    unset in older tests, and in tests of the simulated Raft without `explore`.
+    `behaviour_revision` selects how the harness behaves (`definition.revisions`).
     """
 
     __test__ = False  # or pytest would collect it
@@ -120,7 +118,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     max_operations: Count | UnsetType = UNSET
     consistency: WeakConsistency | UnsetType = UNSET
     client_reports_leader: bool | UnsetType = UNSET
-    behaviour_revision: Literal[2] | UnsetType = msgspec.field(default=UNSET, name="revision")
+    behaviour_revision: Revision | UnsetType = msgspec.field(default=UNSET, name="revision")
     check_limit_s: float = 120.0
     writers: int = 0
     version: str = VERSION
@@ -237,6 +235,10 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     def crashes_first_start(self) -> bool:
         return self.profile == profiles.FIRST_START or find_first_start(self.steps) is not None
 
+    def has_revision(self, revision: Revision) -> bool:
+        """Return whether the harness behaves as in that revision or a later one."""
+        return self.behaviour_revision is not UNSET and self.behaviour_revision >= revision
+
     def names_fault(self, name: str) -> bool:
         """Return whether the user or the adapter has asked for the fault, or for a profile that needs it."""
         is_named = any(spec.named and spec.name == name for spec in self.as_requested.nemesis)
@@ -344,7 +346,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         return self.variation
 
     @property
-    def revision(self) -> Literal[2] | UnsetType:
+    def revision(self) -> Revision | UnsetType:
         warnings.warn("Test.revision is now Test.behaviour_revision", DeprecationWarning, stacklevel=2)
         return self.behaviour_revision
 
