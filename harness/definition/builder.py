@@ -12,7 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.models.properties import EVENTUAL, REDELIVERS, SESSION_SCANS, WeakConsistency
 from splitbrain.harness.clients.cas_objects import TRANSITIONS
-from splitbrain.harness.definition import options
+from splitbrain.harness.definition import options, revisions
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.options import Options, Settings, parse_concurrency
 from splitbrain.harness.definition.profiles import MIX
@@ -33,6 +33,7 @@ from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule, recorded_tuning
 from splitbrain.harness.nemesis.faults.data import DataFault
+from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.option import (
     DEFAULT,
     Exploration,
@@ -65,12 +66,14 @@ def define(
     scenario: Scenario | None = None,
     given: Collection[str] = (),
     say: Callable[[str], None] = lambda notice: None,
+    revision: int | None = None,
 ) -> Test:
     """Build a test from options. Raises a `UsageError` that lists all of their problems.
 
     A mixed rate and the profile are drawn from the seed. A `schedule` or a `scenario` replaces the faults of the
     options. `given` names options that the user has chosen even if they have their default. Imports any user code that
     the options name, and starts a client process to ask for its operations. `say` reports what is built for that.
+    Without a `revision`, the test gets that of `select_revision`.
     """
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
@@ -108,14 +111,32 @@ def define(
         test = with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
     test = validate_test(test, runs_own_code=True)
     require_named(test)
+    test = test.with_revision(revision or select_revision(test))
     return apply_profile(test)
+
+
+def select_revision(test: Test) -> int:
+    """Return the revision that `splitbrain run` gives the test if none is stated. Imports the adapter."""
+    has_built_in_nodes = test.environment == "sim" and not test.simulates_programs
+    keeps_digest = test.operations is not None or (has_built_in_nodes and not test.explore)
+    if not keeps_digest:
+        return revisions.LATEST
+
+    # Known bugs are pinned to the seeds of these tests, so they stay as earlier releases defined them.
+    changes_members = any(spec.name == MembershipFault.name for spec in test.as_requested.nemesis)
+    if test.explore or (changes_members and not test.simulates_raft):
+        return revisions.EPISODES
+    return revisions.FIRST
 
 
 def format_command(test: Test, run: str = "RUN") -> str:
     """Return the command that runs the test again. If no options can express the test, it replays `run`."""
     if test.is_scripted or not follows_from_seed(test):
         return replay_command(run, test)
-    return shlex.join(["splitbrain", "run", *options.to_arguments(test.options()), "--seed", str(test.seed)])
+    arguments = options.to_arguments(test.options())
+    if test.revision_number != select_revision(test):
+        arguments += ["--revision", str(test.revision_number)]
+    return shlex.join(["splitbrain", "run", *arguments, "--seed", str(test.seed)])
 
 
 def ask_client(system: type[System], values: Mapping[str, Any], say: Callable[[str], None]) -> Collection[str] | None:

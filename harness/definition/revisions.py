@@ -7,8 +7,13 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.safety.escape import short
+
 Revision = Literal[2, 3, 4]
 """The revisions that a test can store. One without a revision has the first."""
+
+FIRST: Final = 1
 
 EPISODES: Final = 2
 """Episodes begin after an update and may hold a node for long, and removed members may linger."""
@@ -20,3 +25,12 @@ RETIRED_KEYS: Final = 4
 """Keys are retired around faults (`workloads.retirement`), and every final phase has an audit."""
 
 LATEST: Final = RETIRED_KEYS
+
+
+def parse_revision(stated: object) -> int | None:
+    """Return the revision that the user has stated, if any. Raises `UsageError` if this release does not have it."""
+    if stated is None:
+        return None
+    if type(stated) is not int or not FIRST <= stated <= LATEST:  # `True` is no revision
+        raise UsageError(f"--revision {short(repr(stated))}: must be a whole number from {FIRST} to {LATEST}")
+    return stated

@@ -10,6 +10,7 @@ import msgspec
 
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS, user_code_flags
 from splitbrain.harness.definition.options import OPTIONS, Options, is_omitted
+from splitbrain.harness.definition.revisions import LATEST, parse_revision
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.errors import UsageError
@@ -19,6 +20,7 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord
 
 _STEPS = "steps"
+_REVISION = "revision"
 _MAX_BYTES = 1 << 20
 
 _REPLACED_OPTIONS = ("nemesis", "interval")
@@ -29,17 +31,21 @@ _FILE_OPTIONS = tuple(name for name in OPTIONS if name not in (*_REPLACED_OPTION
 def load_scenario(path: Path, given: Mapping[str, object]) -> tuple[Scenario, dict[str, object]]:
     """Return the steps in a file, and its options overridden by those that the user has `given`. Raises `UsageError`.
 
-    Custom code that the file names is run only if the user names it too.
+    The options include `revision` if the file has it. Custom code that the file names is run only if the user names it
+    too.
     """
     table = _read_table(path)
     try:
         steps = msgspec.convert(table.pop(_STEPS, None), tuple[str, ...])
     except msgspec.ValidationError:
         raise UsageError(f'{path}: `{_STEPS}` must be a list such as ["start kill on leader", "wait 2s"]') from None
+    revision = table.pop(_REVISION, None)
     if unknown := [name for name in table if name not in _FILE_OPTIONS]:
-        raise UsageError(f"{path}: unknown key {short(unknown[0])}; choose from {_STEPS}, {', '.join(_FILE_OPTIONS)}")
+        known = ", ".join([_STEPS, *_FILE_OPTIONS, _REVISION])
+        raise UsageError(f"{path}: unknown key {short(unknown[0])}; choose from {known}")
     try:
         parse_scenario(steps)
+        parse_revision(revision)
         stored = msgspec.convert(table, Options)
     except (UsageError, msgspec.ValidationError) as error:
         problem = str(error).replace(" - at `$.", " for `").removeprefix("scenario, ")
@@ -47,7 +53,10 @@ def load_scenario(path: Path, given: Mapping[str, object]) -> tuple[Scenario, di
     system, workload = ("" if name in given else getattr(stored, name) or "" for name in ("system", "workload"))
     if flags := user_code_flags(system, workload):
         raise UsageError(f"{path}: the scenario runs custom code; if you trust that, add {' '.join(flags)}")
-    return steps, {**{name: getattr(stored, name) for name in table}, **given}
+    options = {name: getattr(stored, name) for name in table}
+    if revision is not None:
+        options[_REVISION] = revision
+    return steps, {**options, **given}
 
 
 def refuse_replaced_options(given: Mapping[str, object]) -> None:
@@ -71,6 +80,9 @@ def format_scenario(test: Test, comments: Sequence[str]) -> str:
     """Return the file that `load_scenario` reads back as this test, which must have a scenario."""
     assert test.environment not in EXISTING_HOST_ENVIRONMENTS
     options = {name: value for name, value in test.options().items() if name in _FILE_OPTIONS}
+    # Real nodes get the latest revision anyway, and never repeat a run exactly.
+    if test.environment == "sim" or test.revision_number != LATEST:
+        options[_REVISION] = test.revision_number
     lines = [
         *(f"# {short(comment, 1000)}" for comment in comments),
         *(f"{name} = {_format_value(value)}" for name, value in options.items() if not is_omitted(name, value)),

@@ -19,7 +19,7 @@ from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, OPTIONS, OptionalSettings, Settings, declare
 from splitbrain.harness.definition.presets import Variation
-from splitbrain.harness.definition.revisions import Revision
+from splitbrain.harness.definition.revisions import FIRST, Revision
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.generator.explicit import Operations
@@ -160,6 +160,11 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         return is_simulated_program(self.system_class, self.environment)
 
     @property
+    def simulates_raft(self) -> bool:
+        """Whether the simulator runs the built-in Raft itself, and not a subclass of it."""
+        return self.environment == "sim" and self.system == OPTIONS["system"].default
+
+    @property
     def has_leader(self) -> bool:
         """Whether the nodes report a leader. Imports the adapter."""
         return bool(self.client_reports_leader) or self.system_class.has_leader
@@ -235,9 +240,18 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     def crashes_first_start(self) -> bool:
         return self.profile == profiles.FIRST_START or find_first_start(self.steps) is not None
 
+    @property
+    def revision_number(self) -> int:
+        """The revision as a user states it."""
+        return FIRST if self.behaviour_revision is UNSET else self.behaviour_revision
+
+    def with_revision(self, number: int) -> Test:
+        """Return the test with that revision. The first is not stored, so that earlier releases can replay it."""
+        return msgspec.structs.replace(self, behaviour_revision=UNSET if number == FIRST else number)
+
     def has_revision(self, revision: Revision) -> bool:
         """Return whether the harness behaves as in that revision or a later one."""
-        return self.behaviour_revision is not UNSET and self.behaviour_revision >= revision
+        return self.revision_number >= revision
 
     def names_fault(self, name: str) -> bool:
         """Return whether the user or the adapter has asked for the fault, or for a profile that needs it."""

@@ -9,7 +9,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.harness.definition import options, presets, profiles
-from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.definition.presets import Variation
 from splitbrain.harness.definition.test import (
     MAX_OPERATIONS,
@@ -20,7 +19,6 @@ from splitbrain.harness.definition.test import (
     merge_settings,
 )
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.option import Exploration, NemesisSpec
 from splitbrain.harness.systems.faults import list_custom_faults
 
@@ -28,17 +26,11 @@ from splitbrain.harness.systems.faults import list_custom_faults
 def apply_profile(test: Test) -> Test:
     """Return the test with the profile of its seed, if it has one. Raises `UsageError` if none is possible."""
     if test.explore:
-        return _explore(replace(test, behaviour_revision=2), test.explore)
-    if any(spec.name == MembershipFault.name for spec in test.nemesis) and not _is_simulated_raft(test):
-        return replace(test, behaviour_revision=2)
+        return _explore(test, test.explore)
     is_all = test.schedule is None and not all(spec.named for spec in test.nemesis)
-    if is_all and _is_simulated_raft(test):
+    if is_all and test.simulates_raft:
         return _apply_preset(test, presets.select_preset(test.seed))
     return test
-
-
-def _is_simulated_raft(test: Test) -> bool:
-    return test.environment == "sim" and test.system == OPTIONS["system"].default
 
 
 def _apply_preset(test: Test, preset: presets.Preset) -> Test:
@@ -73,7 +65,7 @@ def _explore(test: Test, exploration: Exploration) -> Test:
     specs = tuple(spec for spec in test.nemesis if spec.name in situation.faults)
     drawn = replace(test, nemesis=specs, tuning=_draw_stress(test, profile))
     if profile == profiles.MIX:
-        if _is_simulated_raft(test):
+        if test.simulates_raft:
             drawn = _apply_preset(drawn, presets.select_preset(rotation))
         return replace(drawn, variation=asked)
 

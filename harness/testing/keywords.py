@@ -9,8 +9,9 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.builder import define, select_revision
 from splitbrain.harness.definition.options import OPTIONS, Options
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT, parse_revision
 from splitbrain.harness.definition.scenario_file import load_scenario
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
@@ -30,16 +31,17 @@ def define_case(
     operations: Iterable[ScheduledOperation | Mapping[str, object]] | None = None,
     scenario: Sequence[str] | str | Path | None = None,
     compose: str | Path | Sequence[str | Path] | None = None,
+    revision: int | None = None,
     **overrides: Any,  # noqa: ANN401 - validated here
 ) -> Test:
     """Return the test that `splitbrain run` would define with these options, but with `DEFAULTS` as defaults.
 
     A `schedule` fixes the faults, so that `nemesis` and `interval` are ignored. So does a `scenario`: a list of
-    steps, or the path of a file. With `operations`, clients perform only those. Raises `UsageError`, which lists
-    every problem.
+    steps, or the path of a file. With `operations`, clients perform only those. The default `revision` is that of
+    `select_case_revision`. Raises `UsageError`, which lists every problem.
     """
     if unknown := [name for name in overrides if name not in OPTIONS]:
-        known = [*OPTIONS, "compose", "schedule", "scenario", "operations"]
+        known = [*OPTIONS, "compose", "schedule", "scenario", "operations", "revision"]
         raise UsageError(f"{', '.join(unknown)}: unknown option; choose from {', '.join(known)}")
     if (
         system := choose_system(overrides.get("system"), None if compose is None else join_compose_files(compose))
@@ -47,8 +49,11 @@ def define_case(
         overrides["system"] = system
     if scenario is not None and schedule is not None:
         raise UsageError("scenario: it cannot be combined with `schedule`")
+    revision = parse_revision(revision)
     if isinstance(scenario, str | Path):
         scenario, overrides = load_scenario(Path(scenario), overrides)
+        file_revision = overrides.pop("revision", None)
+        revision = revision or file_revision
     try:
         steps = msgspec.convert(scenario, tuple[str, ...] | None)
     except msgspec.ValidationError as error:
@@ -61,9 +66,19 @@ def define_case(
         raise UsageError(str(error).replace(" - at `$.", " for `")) from error
     windows = None if schedule is None else _parse_schedule(schedule)
     scripted = None if operations is None else _parse_operations(operations)
-    return define(
+    test = define(
         options, seed, windows, scripted, steps, given=overrides, say=lambda notice: print(notice, file=sys.stderr)
     )
+    return test.with_revision(revision or select_case_revision(test))
+
+
+def select_case_revision(test: Test) -> int:
+    """Return the revision of a test whose keywords state none. Imports the adapter."""
+    revision = select_revision(test)
+    if test.environment != "sim":
+        return revision
+    # A test that an earlier release exported may have only a seed, to which later revisions give another main phase.
+    return min(revision, CLOSING_AUDIT)
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:
