@@ -21,8 +21,7 @@ from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.predicate import PREDICATE, parse_predicate_steps
 from splitbrain.checkers.models.transactions import LIST_APPEND, RW_REGISTER, TransactionStep, steps_with_raw_reads
 from splitbrain.checkers.result import Verdict
-from splitbrain.checkers.transactions.kernels.dependencies import REALTIME
-from splitbrain.checkers.transactions.levels import parse_level
+from splitbrain.checkers.transactions.levels import respects_real_time
 from splitbrain.checkers.violation import Violation
 
 _OPERATION_NAMES = {"r": "read", "w": "write", "append": "add"}
@@ -38,8 +37,7 @@ def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault
 
     The result is incomplete if the budget runs out, or if a transaction is malformed and so counts as indeterminate.
     """
-    level = parse_level(isolation.level).necessary
-    if level is None or level.time != REALTIME:
+    if not respects_real_time(isolation.level):
         return Violations((), is_complete=True)
     transactions = []
     is_well_formed = True

@@ -191,6 +191,12 @@ class RequestedLevel(NamedTuple):
         return [*names, self.name] if self.necessary in violated and self.name not in names else names
 
 
+def respects_real_time(name: str | None) -> bool:
+    """Return whether, at this level, a transaction must see all that have completed before it. Raises ModelError."""
+    level = parse_level(name).necessary
+    return level is not None and level.time == REALTIME
+
+
 def parse_level(name: str | None, has_predicates: bool = False) -> RequestedLevel:
     """Return the level with this name, by default the strongest. Raises ModelError if there is none."""
     name = STRICT_SERIALIZABLE.name if name is None else name

@@ -1,13 +1,13 @@
 """The record of what faults did to the nodes: when each node was down, and which of its failures are excused.
 
-Faults write it, and the checks read it. So no check needs to know any fault. It is stored in `results.json`, where
-times are in seconds since the start of the run.
+Faults write it, and checks and workloads read it. So neither needs to know any fault. It is stored in `results.json`,
+where times are in seconds since the start of the run.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -23,6 +23,11 @@ RECOVERY: Final = "recovery"
 
 PAUSED: Final = "paused"
 DATA_REPLACED: Final = "its data is replaced"
+
+_MIN_CATCH_UP_S = 0.5
+"""How long a node that is back counts as catching up, even if its clients succeed: another node may answer them."""
+_MAX_UNSETTLED_S = 5.0
+"""How long a catch-up or an excuse counts as unsettling. Some never end, and clients must also compete for keys."""
 
 
 class Downtime(msgspec.Struct):
@@ -73,24 +78,51 @@ class DisruptionLedger:
     The harness learns of an exit only by polling. It polls at both ends of an excuse, so no exit can be on both sides.
     """
 
-    def __init__(self, machines: Machines, exits: ExitMonitor) -> None:
+    def __init__(self, machines: Machines, exits: ExitMonitor, served_ns: Mapping[Node, int]) -> None:
         self.downtime: list[Downtime] = []
         self.excuses: list[Excuse] = []
         self._machines = machines
         self._exits = exits
         self._down: dict[Node, Downtime] = {}
         self._open: list[Excuse] = []
+        self._served_ns = served_ns
+        self._returned_s: dict[Node, float] = {}
+        self._noted_changes = 0
+
+    @property
+    def change_count(self) -> int:
+        """How often a node went down, came up, exited or was excused, or a fault was healed."""
+        return self._noted_changes + len(self._exits.seen)
+
+    @property
+    def is_unsettled(self) -> bool:
+        """Whether a node is catching up after its downtime, or has a new excuse, such as a faulty disk."""
+        now_s = self._now_s
+        has_new_excuse = any(now_s - excuse.begin < _MAX_UNSETTLED_S for excuse in self._open)
+        return has_new_excuse or any(self._is_catching_up(node, now_s) for node in self._returned_s)
+
+    def _is_catching_up(self, node: Node, now_s: float) -> bool:
+        returned_s = self._returned_s[node]
+        is_yet_to_serve = self._served_ns.get(node, math.inf) / 1e9 < returned_s
+        return now_s - returned_s < (_MAX_UNSETTLED_S if is_yet_to_serve else _MIN_CATCH_UP_S)
+
+    def note_change(self) -> None:
+        """Note that something happens now which may harm the latest updates."""
+        self._noted_changes += 1
 
     def note_down(self, node: Node, cause: str) -> None:
         """Note that the node is known not to run, until `note_up`."""
         if node not in self._down:
             self._down[node] = Downtime(node, cause, self._now_s)
             self.downtime.append(self._down[node])
+            self.note_change()
 
     def note_up(self, node: Node) -> None:
         """Note that the node may run from now on."""
         if (downtime := self._down.pop(node, None)) is not None:
             downtime.end = self._now_s
+            self._returned_s[node] = downtime.end
+            self.note_change()
 
     def is_down(self, node: Node) -> bool:
         return node in self._down
@@ -114,6 +146,7 @@ class DisruptionLedger:
             excuse.signals = signals
             self.excuses.append(excuse)
             self._open.append(excuse)
+            self.note_change()
 
     async def withdraw(self, node: Node, until: str, delay_s: float = 0) -> bool:
         """End the node's excuses that last until this, for exits after `delay_s`. Return whether one covers an exit."""

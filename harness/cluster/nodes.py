@@ -29,9 +29,9 @@ class LiveNodes:
         self.on_all = environment.on_all
         self.leadership = Leadership()
         self.exits = ExitMonitor(environment)
-        self.ledger = DisruptionLedger(environment, self.exits)
         self.served_ns: dict[Node, int] = {}
         """When the latest operation was invoked that a client of each node got an answer to."""
+        self.ledger = DisruptionLedger(environment, self.exits, self.served_ns)
         self.list_unreachable: Callable[[], Collection[Node]] = tuple
         """Returns the nodes to which a fault drops packets. Those of the harness must not count as its evidence."""
         self._paused: set[Node] = set()

@@ -151,7 +151,23 @@ def phases(*generators: Generator) -> Generator:
 
 def operations(templates: Iterable[Template]) -> Generator:
     """Return a generator that invokes each of `templates` once, in order, on any free thread."""
-    return Sequential(tuple(Once(template) for template in templates))
+    return _Operations(tuple(templates))
+
+
+class _Operations(_Stateless, frozen=True):
+    """The templates from `position` on. `Sequential` would copy all that remain at each step."""
+
+    templates: tuple[Template, ...]
+    position: int = 0
+
+    def next(self, context: Context) -> Step | None:
+        if self.position == len(self.templates):
+            return None
+        free = context.free
+        if not free:
+            return PENDING, self
+        invocation = context.invocation(context.random.choice(free), *self.templates[self.position])
+        return invocation, _Operations(self.templates, self.position + 1)
 
 
 class FlipFlop(Struct, frozen=True):

@@ -18,7 +18,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.generator import EXHAUSTED, Generator
-from splitbrain.harness.generator.context import PENDING, Context, Later, Thread, Threads, thread_of
+from splitbrain.harness.generator.context import PENDING, Context, Later, Template, Thread, Threads, thread_of
 
 CompletionType = Literal["ok", "fail", "info"]
 
@@ -83,11 +83,18 @@ class Interpreter:
         if isinstance(answer, Later):
             assert answer.time_ns > now_ns, "a generator must not wait for a time that has passed"
             return answer
-        thread = thread_of(answer, self._workers)
+        return self._start(answer)
+
+    def invoke(self, thread: Thread, template: Template, now_ns: int) -> Event:
+        """Return the invocation of an operation that no generator has chosen. The thread must be free."""
+        return self._start(self._context(now_ns).invocation(thread, *template))
+
+    def _start(self, invocation: Event) -> Event:
+        thread = thread_of(invocation, self._workers)
         assert thread not in self._pending, f"{thread} is busy"
-        self._pending[thread] = answer
-        self._advance(answer)
-        return answer
+        self._pending[thread] = invocation
+        self._advance(invocation)
+        return invocation
 
     def complete(self, invocation: Event, completion: Completion, now_ns: int) -> Event:
         """Return the event of this completion. Free the thread, and retire its process after `info`."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 from random import Random
 
 from splitbrain.checkers import check, models
@@ -16,30 +17,46 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import Event, History, Key
 from splitbrain.checkers.result import Result
 from splitbrain.harness.clients.base import Client, Indefinite
-from splitbrain.harness.generator import Generator, Stagger, clients, operations
+from splitbrain.harness.generator import Generator, Stagger, clients, operations, phases
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.safety.escape import short
+from splitbrain.harness.workloads.auditable import Auditable, Probe
 from splitbrain.harness.workloads.objects import ObjectWorkload
 from splitbrain.harness.workloads.pace import Pace
+from splitbrain.harness.workloads.retirement import KeyUse, retire_keys
 
 MIN_REFUSALS = 3
 """How often a free lock must be refused in the final phase before that counts as a liveness failure."""
 
 
-class Lock(ObjectWorkload):
+class Lock(ObjectWorkload, Auditable):
     """Acquires and releases."""
 
     about = "acquires and releases locks; mutual exclusion and increasing fencing tokens"
     calls = ("acquire", "release")
     unit = "lock"
-    is_prefix_closed = is_repeatable = True
+    is_prefix_closed = is_repeatable = is_auditable = True
+    read_kind = None
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
         return random.choice(["acquire", "release"]), _owner(thread)
 
+    def generator(self, pace: Pace) -> Generator:
+        generate = partial(self._generate_for_key, pace)
+        return retire_keys(pace, KeyUse(generate, first_update="acquire", read=None, fears_doubt=True))
+
+    async def run_probe(self, probe: Probe) -> None:
+        for f in ("acquire", "release"):
+            await probe.perform(Template(f, probe.key, _owner(probe.thread)))
+
+    def build_warm_up(self, unused_key: int) -> Template:
+        return Template("release", unused_key, _owner(0))
+
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         """Return operations in which every owner releases each lock, and then the first owner acquires it."""
+        if pace.retires_keys:
+            return _release_and_acquire(unserved, pace)
         owners = [_owner(thread) for thread in range(pace.workers)]
         templates = [
             Template(f, key, owner)
@@ -75,6 +92,15 @@ class Lock(ObjectWorkload):
     def check(self, history: History, budget: Budget) -> Result:
         has_tokens = any(type(op.result) is int and not op.echoed for op in history if op.f == "acquire")
         return check(history, models.fenced_lock() if has_tokens else models.lock(), budget=budget)
+
+
+def _release_and_acquire(keys: Sequence[Key], pace: Pace) -> Generator:
+    """Return the final operations on many short-lived locks. Only the owners who have asked for one release it."""
+    wanted = set(keys)
+    requests = (event for event in pace.events if event.type == "invoke" and event.f == "acquire")
+    releases = dict.fromkeys(Template("release", event.key, event.value) for event in requests if event.key in wanted)
+    acquisitions = (Template("acquire", key, _owner(0)) for key in keys)
+    return clients(phases(operations(releases), operations(acquisitions)))
 
 
 def _owner(thread: Thread) -> str:

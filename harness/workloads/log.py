@@ -6,6 +6,7 @@ It corresponds to Maelstrom's `kafka` workload, except that clients keep their o
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,13 +23,14 @@ from splitbrain.harness.generator import (
     Generator,
     Sequential,
     Step,
+    Template,
     Thread,
     clients,
     thread_of,
 )
 from splitbrain.harness.generator.interpreter import Completion
-from splitbrain.harness.workloads.base import Workload
-from splitbrain.harness.workloads.pace import Pace
+from splitbrain.harness.workloads.auditable import Auditable, FindMissing, Missing, Perform, Probe
+from splitbrain.harness.workloads.pace import OPERATIONS_PER_KEY, Pace
 
 
 class _AppendsAndPolls(Struct, frozen=True):
@@ -87,17 +89,53 @@ def _find_last_polled(event: Event) -> int | None:
     return None
 
 
-class Log(Workload):
+def _find_end(records: Sequence[Any]) -> int:
+    """Return the offset that follows these records."""
+    return int(records[-1][0]) + 1 if records else 0
+
+
+class Log(Auditable):
     """Appends and polls."""
 
     about = "appends to logs and polls them; no lost, duplicated or reordered records, and no conflicting offsets"
     calls = ("append", "poll")
     reads = ("poll",)
     unit = "log"
-    is_prefix_closed = is_repeatable = True
+    is_prefix_closed = is_repeatable = is_auditable = True
+    read_kind = "poll"
 
     def generator(self, pace: Pace) -> Generator:
-        return pace.per_key(_AppendsAndPolls)
+        return pace.per_key(lambda key: _AppendsAndPolls(key, pace.first_value(key)))
+
+    async def run_probe(self, probe: Probe) -> None:
+        value = f"v{probe.new_value()}" if probe.kind == "append" else 0
+        await probe.perform(Template(probe.kind, probe.key, value))
+
+    async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
+        """Return the records of the log. Any poll may return nothing, so this continues after the `earlier` ones."""
+        records = list(earlier) if isinstance(earlier, list) else []
+        for _ in range(OPERATIONS_PER_KEY):
+            offset = _find_end(records)
+            poll = await perform(Template("poll", key, offset))
+            last = _find_last_polled(poll)
+            if last is None or last < offset:
+                break
+            records += poll.value
+        return records
+
+    def expect_updates(self, events: Sequence[Event]) -> FindMissing | None:
+        """Expect the record that was appended last. The check finds any hole before it."""
+        offsets = {event.key: event.value for event in events if event.f == "append" and event.type == "ok"}
+        if all(_find_last_polled(event) is None for event in events):
+            return None  # the client is as likely to be at fault as the nodes, and the check is unknown
+
+        def find_missing(key: Key, records: Sequence[Any]) -> Missing | None:
+            offset = offsets.get(key)
+            if type(offset) is not int or offset < _find_end(records):
+                return None
+            return Missing(f"the record at offset {offset}")
+
+        return find_missing
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         return clients(Sequential(tuple(map(_AppendAndPollAll, unserved))))

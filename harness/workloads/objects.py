@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import ClassVar
 
@@ -73,7 +74,11 @@ class ObjectWorkload(Workload):
         """
 
     def generator(self, pace: Pace) -> Generator:
-        return pace.per_key(lambda key: RandomOperations(key, self.choose, pace.readers if self.has_readers else None))
+        return pace.per_key(partial(self._generate_for_key, pace))
+
+    def _generate_for_key(self, pace: Pace, key: int) -> Generator:
+        readers = pace.readers if self.has_readers else None
+        return RandomOperations(key, self.choose, readers, pace.first_value(key))
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         return clients(Stagger(pace.gap_s, operations(Template(self.final, key) for key in unserved)))

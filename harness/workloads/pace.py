@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Protocol
 
 import msgspec
 
@@ -17,6 +18,27 @@ _SIMULTANEOUS_SHARE = 1 / 3
 """The share of operations that begin together with another one."""
 
 _MAX_GAP_S = 1e9
+
+VALUES_PER_KEY = 1000
+_DISTINCT_KEYS = 1_000_000
+"""Values repeat after this many keys, so that they fit into 32 bits."""
+
+
+def find_first_value(key: int) -> int:
+    """Return where the values of a key begin: 17000 for key 17. If keys shared values, a mix-up might not show."""
+    return key % _DISTINCT_KEYS * VALUES_PER_KEY
+
+
+class Disruptions(Protocol):
+    """What a workload knows about faults. It comes from the ledger (`cluster.ledger`)."""
+
+    @property
+    def change_count(self) -> int:
+        """A number that grows whenever something happens that may harm the latest updates, such as a crash."""
+
+    @property
+    def is_unsettled(self) -> bool:
+        """Whether any update may be harmed just now, for example because a node catches up or has a faulty disk."""
 
 
 class Pace(msgspec.Struct, frozen=True):
@@ -34,6 +56,19 @@ class Pace(msgspec.Struct, frozen=True):
     writers: int = MIN_WRITERS
     events: Sequence[Event] = ()
     """In the final phase, the history so far since the first use of its keys, including the events of the nemesis."""
+    disruptions: Disruptions | None = None
+    """For built-in workloads: tells when to retire keys, if the test does that."""
+    updates_once: bool = False
+    """For built-in workloads: whether keys are retired after their first update, even while nothing is disrupted."""
+
+    @property
+    def retires_keys(self) -> bool:
+        """Whether keys are retired around faults, so that there are many with few updates."""
+        return self.disruptions is not None
+
+    def first_value(self, key: int) -> int:
+        """Return the number from which the values of the key count up."""
+        return find_first_value(key) if self.retires_keys else 0
 
     @property
     def gap_s(self) -> float:

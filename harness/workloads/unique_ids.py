@@ -8,13 +8,14 @@ from splitbrain.checkers import check, models
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Result
-from splitbrain.harness.generator import Generator
+from splitbrain.harness.generator import Generator, Template
 from splitbrain.harness.generator.context import Thread
+from splitbrain.harness.workloads.auditable import Auditable, Probe
 from splitbrain.harness.workloads.objects import ObjectWorkload, RandomOperations
 from splitbrain.harness.workloads.pace import Pace
 
 
-class UniqueIds(ObjectWorkload):
+class UniqueIds(ObjectWorkload, Auditable):
     """Requests identifiers. There is a single ID generator, so operations have no key."""
 
     name = "unique-ids"
@@ -22,13 +23,17 @@ class UniqueIds(ObjectWorkload):
     calls = ("generate",)
     unit = "generator"
     final = "generate"
-    is_prefix_closed = is_repeatable = True
+    is_prefix_closed = is_repeatable = is_auditable = True
+    read_kind = None
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
         return "generate", None
 
     def generator(self, pace: Pace) -> Generator:
         return pace.staggered(RandomOperations(None, self.choose))
+
+    async def run_probe(self, probe: Probe) -> None:
+        await probe.perform(Template("generate"))
 
     def check(self, history: History, budget: Budget) -> Result:
         return check(history, models.unique_ids(), budget=budget)

@@ -5,6 +5,9 @@ Streams must outlive faults, so a round has a single key. Half of the clients on
 - A steady stream is reopened only if it has ended.
 - A restless one is often reopened: in the past, where it was, or at the newest revision, which its node may not have.
 - A slow one is not read for seconds, so that the server's buffers fill.
+
+That key cannot be retired, so after a disruption the names that were written last rest for a while instead. `scan` has
+no streams, and retires whole keys.
 """
 
 from __future__ import annotations
@@ -12,187 +15,119 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace as replace_result
-from typing import ClassVar, NamedTuple
+from functools import partial
+from typing import ClassVar
 
 from msgspec import Struct, ValidationError, convert, to_builtins
 from msgspec.structs import replace
 
 from splitbrain.checkers import check
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import NEMESIS, Event, History, Key, Process
+from splitbrain.checkers.history import Event, History, Key, Process
 from splitbrain.checkers.models.properties import FINAL_WATCH, REDELIVERS, SESSION_SCANS
 from splitbrain.checkers.properties.rows import list_rows
-from splitbrain.checkers.properties.watch.operations import UNBOUNDED, WatchReply
+from splitbrain.checkers.properties.watch.operations import ScanReply
 from splitbrain.checkers.result import Result, Verdict
-from splitbrain.harness.clients.base import ANSWERS, Client, Definite, HasOptionalMethods, is_answer
+from splitbrain.harness.clients.base import ANSWERS, Client, Definite, HasOptionalMethods
 from splitbrain.harness.generator import (
     EXHAUSTED,
     PENDING,
     Context,
     Generator,
-    Later,
     Step,
+    Template,
     Thread,
     TimeLimit,
     clients,
+    operations,
     phases,
     thread_of,
 )
 from splitbrain.harness.generator.interpreter import Completion
-from splitbrain.harness.workloads.base import Workload
-from splitbrain.harness.workloads.pace import Pace
+from splitbrain.harness.workloads.auditable import (
+    Auditable,
+    FindMissing,
+    Missing,
+    NoSuccess,
+    Perform,
+    Probe,
+    sort_elements,
+)
+from splitbrain.harness.workloads.pace import Disruptions, Pace
+from splitbrain.harness.workloads.retirement import KeyUse, retire_keys
+from splitbrain.harness.workloads.streams import (
+    POLLS,
+    RESTLESS,
+    SLOW,
+    STEADY,
+    CatchUp,
+    Cursor,
+    Slot,
+    Streams,
+    parse_reply,
+    rebuild_streams,
+)
 
 _NAMES = "abcdef"
-"""The entries of a directory."""
-_POLLS = ("watch", FINAL_WATCH)
+"""The entries of a directory. The first is that of the final put."""
+_NAMES_DURING_REST = 2
+_REST_NS = 2_000_000_000
+_REPLACED = "the client was replaced"
 _FINAL_CALLS = ("put", "scan", "watch")
-
-_STEADY = 0
-_RESTLESS = 1
-_SLOW = 2
 
 _REOPEN_SHARE = 0.15
 """How often the poll of a restless stream reopens it."""
 _SLEEP_SHARE = 0.2
 """How often a slow stream falls asleep after a poll."""
 _MAX_SLEEP_NS = 4_000_000_000
-_SKIP_SHARE = 0.3
-"""How often an expired stream resumes at the newest revision, since the oldest may keep slipping away."""
-_MAX_RECENT = 500
-"""How many revisions before the newest are remembered as places to reopen a stream."""
 
 _WRITER_WEIGHT = 20
 """How much likelier than a watcher another thread is to make a final call."""
-_MIN_POLL_GAP_NS = 10_000_000
-_RETRY_GAP_NS = 100_000_000
-_MAX_FINAL_ERRORS = 3
 _MIN_REFUSALS = 30
 """If a kind of write was refused this often and never succeeded, that is not chance."""
 
 
-class _Slot(NamedTuple):
-    """Identifies a stream. `number` is `_STEADY`, `_RESTLESS` or `_SLOW`."""
+class _Names(Struct, frozen=True):
+    """The names that the main phase writes. With `disruptions`, they are in the order of their last writes."""
 
-    thread: Thread
-    number: int
+    names: tuple[str, ...] = tuple(_NAMES)
+    disruptions: Disruptions | None = None
+    change_count: int = 0
+    resting: tuple[str, ...] = ()
+    rest_ends_ns: int = 0
 
+    @property
+    def writable(self) -> list[str]:
+        return [name for name in self.names if name not in self.resting]
 
-class _Cursor(Struct, frozen=True):
-    """A stream's position, when it was opened or last advanced, and when it may be polled again."""
-
-    after: int = 0
-    is_open: bool = False
-    has_expired: bool = False
-    moved_ns: int = 0
-    wakes_ns: int = 0
-
-
-class _Streams(Struct, frozen=True):
-    """What the events of one key say about its streams.
-
-    `invocations` has the last invocation of each thread, and `recent` the latest revisions in ascending order.
-    `marker` is the value of the last put: a stream has caught up once it reaches `marker_revision`, which is unbounded
-    until the put's reply or a stream shows it.
-    """
-
-    key: Key
-    cursors: Mapping[_Slot, _Cursor] = {}
-    invocations: Mapping[Thread, Event] = {}
-    recent: tuple[int, ...] = (0,)
-    marker: object = ""
-    marker_revision: int = UNBOUNDED
-
-    def get(self, slot: _Slot) -> _Cursor:
-        return self.cursors.get(slot, _Cursor())
-
-    def change(self, slot: _Slot, **fields: int) -> _Streams:
-        return replace(self, cursors={**self.cursors, slot: replace(self.get(slot), **fields)})
-
-    def poll(self, context: Context, slot: _Slot, f: str = "watch") -> Event:
-        """Return the invocation that continues the stream, or else opens it after some revision."""
-        cursor = self.get(slot)
-        skips = cursor.has_expired and context.random.random() < _SKIP_SHARE
-        if cursor.is_open:
-            after = None
-        elif skips:
-            after = max(cursor.after, self.recent[-1])
-        else:
-            after = cursor.after
-        return context.invocation(slot.thread, f, self.key, [slot.number, after])
-
-    def update(self, thread: Thread, event: Event) -> _Streams:
-        if event.type == "invoke":
-            return replace(self, invocations={**self.invocations, thread: event})
-        if event.f not in _POLLS and is_answer(event):
-            return self._record_answer(thread, event)
-        reply = _parse_reply(event)
-        if reply is None:  # after an error, the client may have been replaced, with all its streams
-            return self._close_all(thread)
-        return self._move_cursor(thread, reply, event.time)._record_changes(reply)
-
-    def _record_answer(self, thread: Thread, event: Event) -> _Streams:
-        """Note the revision of a write, if the system returns it. A put becomes the new marker."""
-        if event.type != "ok":
+    def follow_ledger(self, time_ns: int) -> _Names:
+        if self.disruptions is None:
             return self
-        revision = event.value if type(event.value) is int else 0  # `True` is no revision
-        streams = self._add_revision(revision)
-        if event.f != "put":
-            return streams
-        written = self.invocations[thread].value[1]
-        return replace(streams, marker=written, marker_revision=revision or UNBOUNDED)
+        change_count = self.disruptions.change_count
+        if change_count != self.change_count:
+            latest = self.names[_NAMES_DURING_REST:]
+            return replace(self, change_count=change_count, resting=latest, rest_ends_ns=time_ns + _REST_NS)
+        if self.resting and time_ns >= self.rest_ends_ns and not self.disruptions.is_unsettled:
+            return replace(self, resting=())
+        return self
 
-    def _close_all(self, thread: Thread) -> _Streams:
-        closed = {
-            slot: replace(cursor, is_open=False) for slot, cursor in self.cursors.items() if slot.thread == thread
-        }
-        return replace(self, cursors={**self.cursors, **closed})
-
-    def _move_cursor(self, thread: Thread, reply: WatchReply, time_ns: int) -> _Streams:
-        number, opened_after = self.invocations[thread].value
-        slot = _Slot(thread, number)
-        cursor = self.get(slot)
-        was_opened = opened_after is not None
-        start = opened_after if was_opened else cursor.after
-        position = max(start, reply.position, reply.expired or 0)
-
-        has_moved = was_opened or position != cursor.after
-        moved_ns = time_ns if has_moved else cursor.moved_ns
-        has_expired = reply.expired is not None
-        return self.change(slot, after=position, is_open=not has_expired, has_expired=has_expired, moved_ns=moved_ns)
-
-    def _record_changes(self, reply: WatchReply) -> _Streams:
-        """Note the last revision that a poll has delivered, and the marker's revision if the poll shows it."""
-        if not reply.events:
+    def note_success(self, invocation: Event) -> _Names:
+        written = _list_written_names(invocation) if self.disruptions is not None else []
+        if not written:
             return self
-        last_revision, _, _ = reply.events[-1]
-        streams = self._add_revision(last_revision)
-        for revision, _, value in reply.events:
-            if value == self.marker:
-                return replace(streams, marker_revision=min(revision, self.marker_revision))
-        return streams
-
-    def _add_revision(self, revision: int) -> _Streams:
-        if revision <= self.recent[-1]:
-            return self
-        return replace(self, recent=(*self.recent[-_MAX_RECENT:], revision))
+        others = [name for name in self.names if name not in written]
+        return replace(self, names=(*others, *written))
 
 
-def _rebuild_streams(pace: Pace) -> list[_Streams]:
-    """Return the streams of each key as the history leaves them, in the order in which the keys were first used."""
-    by_key: dict[Key, _Streams] = {}
-    for event in pace.events:
-        if event.process != NEMESIS:
-            streams = by_key.get(event.key) or _Streams(event.key)
-            by_key[event.key] = streams.update(thread_of(event, pace.workers), event)
-    return list(by_key.values())
-
-
-def _parse_reply(event: Event) -> WatchReply | None:
-    """Return the reply of a successful poll. The check reports a malformed one."""
-    try:
-        return convert(event.value, WatchReply) if event.type == "ok" else None
-    except ValidationError:
-        return None
+def _list_written_names(invocation: Event) -> list[str]:
+    match invocation.f:
+        case "put":
+            return [invocation.value[0]]
+        case "put-many":
+            return [name for name, _ in invocation.value]
+        case "delete":
+            return [invocation.value]
+    return []
 
 
 class _Traffic(Struct, frozen=True):
@@ -200,7 +135,8 @@ class _Traffic(Struct, frozen=True):
 
     workload: Watch
     watchers: int
-    streams: _Streams
+    streams: Streams
+    names: _Names = _Names()
 
     def next(self, context: Context) -> Step | None:
         if not context.free:
@@ -208,7 +144,8 @@ class _Traffic(Struct, frozen=True):
         thread = context.random.choice(context.free)
         if self._should_poll(context, thread):
             return self._poll(context, thread)
-        return self._write_or_scan(context, thread), self
+        traffic = replace(self, names=self.names.follow_ledger(context.time_ns))
+        return traffic._write_or_scan(context, thread), traffic
 
     def _should_poll(self, context: Context, thread: Thread) -> bool:
         if "watch" not in self.workload.calls:
@@ -222,11 +159,13 @@ class _Traffic(Struct, frozen=True):
         calls = self.workload.calls
         choices = ["put", "put-many" if self.workload.has_put_many else "put", "delete", "delete"]
         if "scan" in calls:
-            scan_weight = 1 if "watch" in calls else 3  # without watches, only scans observe the writes
-            choices += ["scan"] * scan_weight
+            # Without watches, only scans observe the writes. After a disruption, only they show what is left.
+            needs_scans = "watch" not in calls or self.names.resting
+            choices += ["scan"] * (3 if needs_scans else 1)
         f = random.choice(choices)
 
-        names = random.sample(_NAMES, random.randint(2, 3))
+        writable = self.names.writable
+        names = random.sample(writable, min(random.randint(2, 3), len(writable)))
         items = [[name, f"{name}{context.index}"] for name in names]  # the index makes each value unique
         values = {"put": items[0], "put-many": items, "delete": names[0], "scan": None}
         return context.invocation(thread, f, self.streams.key, values[f])
@@ -234,12 +173,12 @@ class _Traffic(Struct, frozen=True):
     def _poll(self, context: Context, thread: Thread) -> Step:
         random = context.random
         streams = self.streams
-        slots = [_Slot(thread, number) for number in (_STEADY, _RESTLESS, _SLOW)]
+        slots = [Slot(thread, number) for number in (STEADY, RESTLESS, SLOW)]
         awake = [slot for slot in slots if streams.get(slot).wakes_ns <= context.time_ns]
         slot = random.choice(awake)
-        if slot.number == _SLOW and random.random() < _SLEEP_SHARE:
+        if slot.number == SLOW and random.random() < _SLEEP_SHARE:
             streams = streams.change(slot, wakes_ns=context.time_ns + random.randrange(_MAX_SLEEP_NS))
-        elif slot.number == _RESTLESS and random.random() < _REOPEN_SHARE:
+        elif slot.number == RESTLESS and random.random() < _REOPEN_SHARE:
             age = round(len(streams.recent) ** random.random())  # log-uniform, so the near past is likelier
             past = streams.recent[-age]
             after = random.choice([streams.recent[0], past, streams.get(slot).after, streams.recent[-1]])
@@ -247,7 +186,9 @@ class _Traffic(Struct, frozen=True):
         return streams.poll(context, slot), replace(self, streams=streams)
 
     def update(self, context: Context, event: Event) -> Generator:
-        return replace(self, streams=self.streams.update(thread_of(event, context.workers), event))
+        thread = thread_of(event, context.workers)
+        names = self.names.note_success(self.streams.invocations[thread]) if event.type == "ok" else self.names
+        return replace(self, streams=self.streams.update(thread, event), names=names)
 
 
 class _FinalCall(Struct, frozen=True):
@@ -260,66 +201,11 @@ class _FinalCall(Struct, frozen=True):
     def next(self, context: Context) -> Step | None:
         weights = [1 if thread in range(self.watchers) else _WRITER_WEIGHT for thread in context.threads]
         [thread] = context.random.choices(context.threads, weights)
-        values = {"put": [_NAMES[0], f"final{context.index}"], "scan": None, "watch": [_RESTLESS, 0]}
+        values = {"put": [_NAMES[0], f"final{context.index}"], "scan": None, "watch": [RESTLESS, 0]}
         return context.invocation(thread, self.f, self.key, values[self.f]), EXHAUSTED
 
     def update(self, context: Context, event: Event) -> Generator:
         return self
-
-
-class _CatchUp(Struct, frozen=True):
-    """Polls each stream until it has the last put or has not moved for `limit_ns`, and ends it with a final watch."""
-
-    streams: _Streams
-    limit_ns: int
-    began_ns: int | None = None
-    finished: frozenset[_Slot] = frozenset()
-    errors: Mapping[Thread, int] = {}
-
-    def next(self, context: Context) -> Step | None:
-        slots = self._list_unfinished(context)
-        if not slots:
-            return (PENDING, self) if context.busy else None
-        slot = min(slots, key=lambda slot: self.streams.get(slot).wakes_ns)
-        cursor = self.streams.get(slot)
-        if cursor.wakes_ns > context.time_ns:
-            return Later(cursor.wakes_ns), self
-
-        began_ns = context.time_ns if self.began_ns is None else self.began_ns
-        is_overdue = context.time_ns - max(cursor.moved_ns, began_ns) >= self.limit_ns
-        has_caught_up = cursor.after >= self.streams.marker_revision
-        is_final = cursor.is_open and (is_overdue or has_caught_up)
-        invocation = self.streams.poll(context, slot, FINAL_WATCH if is_final else "watch")
-        return invocation, replace(self, began_ns=began_ns)
-
-    def _list_unfinished(self, context: Context) -> list[_Slot]:
-        """Return the streams of free threads that still have to be polled."""
-        threads = set(context.free)
-        if self.finished:
-            # Perhaps only the leader serves watches. So once it has, the clients of other nodes need not succeed.
-            threads -= {thread for thread, count in self.errors.items() if count >= _MAX_FINAL_ERRORS}
-        return [slot for slot in self.streams.cursors if slot.thread in threads and slot not in self.finished]
-
-    def update(self, context: Context, event: Event) -> Generator:
-        thread = thread_of(event, context.workers)
-        streams = self.streams.update(thread, event)
-        if event.type == "invoke":
-            return replace(self, streams=streams)
-
-        number, _ = streams.invocations[thread].value
-        slot = _Slot(thread, number)
-        if event.type != "ok":
-            errors = {**self.errors, thread: self.errors.get(thread, 0) + 1}
-            return replace(self, streams=streams.change(slot, wakes_ns=event.time + _RETRY_GAP_NS), errors=errors)
-
-        reply = _parse_reply(event)
-        if reply is None or (event.f == FINAL_WATCH and reply.expired is None):
-            return replace(self, streams=streams, finished=self.finished | {slot})
-
-        # The longer a stream has been silent, the less often it is polled.
-        idle_ns = event.time - max(streams.get(slot).moved_ns, self.began_ns or 0)
-        gap_ns = 0 if reply.events else max(_MIN_POLL_GAP_NS, idle_ns // 10)
-        return replace(self, streams=streams.change(slot, wakes_ns=event.time + gap_ns))
 
 
 def _continues_closed_stream(poll: Event, watched: Mapping[object, Key]) -> bool:
@@ -348,16 +234,82 @@ def _list_arguments(operation: Event) -> list[object]:
     return list(operation.value)
 
 
-class Watch(Workload):
+async def _perform_on_any_client(perform: Perform, operation: Template) -> Event:
+    """Perform the operation, and once more if it has failed only to record that the harness replaced its client."""
+    try:
+        return await perform(operation)
+    except NoSuccess as failure:
+        if failure.completion.error != _REPLACED:
+            raise
+    return await perform(operation)
+
+
+async def _probe_watch(probe: Probe, perform: Perform) -> None:
+    """Open a stream, put a value, and wait for its event. The stream comes first, since a store may keep no history."""
+    after: int | None = 0
+    value = None
+    while True:
+        poll = await perform(Template("watch", probe.key, [RESTLESS, after]))
+        reply = parse_reply(poll)
+        if reply is None:
+            raise NoSuccess(poll, "the reply was malformed")
+        if reply.events and reply.expired is None:
+            return
+        after = reply.expired
+        if after is None and value is None:
+            value = f"probe{probe.new_value()}"
+            await perform(Template("put", probe.key, [_NAMES[1], value]))
+        elif not await probe.wait():
+            raise NoSuccess(poll, "the stream delivered no event" if after is None else "the stream expired")
+
+
+def _parse_scan(state: object) -> ScanReply | None:
+    try:
+        return convert(state, ScanReply)
+    except ValidationError:
+        return None
+
+
+def _expect_writes(events: Sequence[Event]) -> FindMissing:
+    """Return the expectation that a scan has the last known revision, and each name that was put but not deleted."""
+    invocations: dict[Process, Event] = {}
+    revisions = defaultdict[Key, int](int)
+    put = defaultdict[Key, set[str]](set)
+    deleted = defaultdict[Key, set[str]](set)
+    for event in events:
+        if event.type == "invoke":
+            invocations[event.process] = event
+            if event.f == "delete":
+                deleted[event.key].add(event.value)
+        elif event.type == "ok":
+            put[event.key].update(_list_written_names(invocations[event.process]))
+            if type(event.value) is int:
+                revisions[event.key] = max(event.value, revisions[event.key])
+
+    def find_missing(key: Key, state: object) -> Missing | None:
+        scan = _parse_scan(state)
+        if scan is None:
+            return None
+        if scan.revision < revisions[key]:
+            return Missing(f"revision {revisions[key]}")
+        absent = put[key] - deleted[key] - {name for name, _, _ in scan.items}
+        return Missing(f"the name {min(absent)}") if absent else None
+
+    return find_missing
+
+
+class Watch(Auditable):
     about = "writes, scans and watches directories; all must agree on one log of revisions"
     calls: ClassVar[Sequence[str]] = ("put", "delete", "scan", "watch")
     methods: ClassVar[Mapping[str, str]] = {"put-many": "put_many"}
-    reads = ("scan", *_POLLS)
-    stream_reads = _POLLS
+    reads = ("scan", *POLLS)
+    stream_reads = POLLS
     relaxations: ClassVar[Sequence[str]] = (REDELIVERS, SESSION_SCANS)
     unit = "directory"
     is_prefix_closed = True
     is_repeatable = True
+    is_auditable = True
+    read_kind: ClassVar[str | None] = "scan"
 
     def __init__(self) -> None:
         self.has_put_many: bool | None = None
@@ -365,29 +317,42 @@ class Watch(Workload):
         """Each process's client since its last error, and the key that each of its slots watches."""
 
     def generator(self, pace: Pace) -> Generator:
-        return pace.staggered(_Traffic(self, self._count_watchers(pace), _Streams(pace.first_key)))
+        names = _Names()
+        if pace.disruptions is not None and "watch" not in self.calls:
+            use = KeyUse(lambda key: _Traffic(self, 0, Streams(key)), first_update="put", read="scan", fears_doubt=True)
+            return retire_keys(pace, use)
+        if pace.disruptions is not None and "scan" in self.calls:
+            names = _Names(tuple(_NAMES[1:]), pace.disruptions, pace.disruptions.change_count)
+        return pace.staggered(_Traffic(self, self._count_watchers(pace), Streams(pace.first_key), names))
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
+        if pace.retires_keys and "watch" not in self.calls:  # a put could hide a loss, and no stream waits for one
+            return clients(operations(Template("scan", key) for key in unserved))
         watchers = self._count_watchers(pace)
         names = [f for f in self.calls if f in _FINAL_CALLS]
         return clients(phases(*(_FinalCall(f, key, watchers) for key in unserved for f in names)))
 
     def unserved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:
         served = {(event.f, event.key) for event in final if event.type == "ok"}
-        required = [f for f in self.calls if f in _FINAL_CALLS]
+        required = {f for f in self.calls if f in _FINAL_CALLS}
+        if "watch" not in self.calls and not any(event.f == "put" for event in final):
+            required.discard("put")
         return [key for key in keys if any((f, key) not in served for f in required)]
 
     def catch_up_generator(self, pace: Pace, limit_s: float) -> Generator:
         """Continue the streams of the last key. For every key, some restless streams read the whole log again."""
         generators: list[Generator] = []
-        for streams in reversed(_rebuild_streams(pace)):
+        by_key = rebuild_streams(pace)
+        if pace.retires_keys:  # the keys of probes may be later than that of the main phase
+            by_key.sort(key=lambda streams: any(slot.number != RESTLESS for slot in streams.cursors))
+        for streams in reversed(by_key):
             is_last_key = not generators
             cursors = dict(streams.cursors) if is_last_key else {}
             for thread, _ in streams.cursors:
-                restless = _Slot(thread, _RESTLESS)
+                restless = Slot(thread, RESTLESS)
                 reads_whole_log = thread in range(pace.nodes)  # one thread for each node
-                cursors[restless] = _Cursor(after=0 if reads_whole_log else streams.get(restless).after)
-            generators.append(_CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
+                cursors[restless] = Cursor(after=0 if reads_whole_log else streams.get(restless).after)
+            generators.append(CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
         # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.
         total_limit_s = 2 * limit_s + len(generators)
         return clients(TimeLimit(total_limit_s, phases(*generators)))
@@ -395,18 +360,57 @@ class Watch(Workload):
     def _count_watchers(self, pace: Pace) -> int:
         return pace.readers_among(pace.workers) if "watch" in self.calls else 0
 
+    # -- audits
+
+    def list_kinds(self) -> Sequence[str]:
+        return [*self.calls, "put-many"] if self.has_put_many else self.calls
+
+    def find_kind(self, event: Event | Template) -> str:
+        return "watch" if event.f in POLLS else event.f
+
+    def shows_success(self, completion: Event) -> bool:
+        """A watch must deliver something, since a stream that only ever expires or is silent does not work."""
+        if completion.f not in POLLS:
+            return completion.type == "ok"
+        reply = parse_reply(completion)
+        return reply is not None and bool(reply.events) and reply.expired is None
+
+    async def run_probe(self, probe: Probe) -> None:
+        perform = partial(_perform_on_any_client, probe.perform)
+        items = [[name, f"probe{probe.new_value()}"] for name in _NAMES[1:3]]
+        if probe.kind == "watch":
+            await _probe_watch(probe, perform)
+            return
+        if probe.kind == "delete":
+            await perform(Template("put", probe.key, items[0]))
+        values = {"put": items[0], "put-many": items, "delete": _NAMES[1], "scan": None}
+        await perform(Template(probe.kind, probe.key, values[probe.kind]))
+
+    async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
+        scan = await _perform_on_any_client(perform, Template("scan", key))
+        return scan.value
+
+    def extract_content(self, state: object) -> object:
+        scan = _parse_scan(state)
+        return state if scan is None else sort_elements([list(item) for item in scan.items])
+
+    def expect_updates(self, events: Sequence[Event]) -> FindMissing | None:
+        return _expect_writes(events) if SESSION_SCANS in (self.consistency or "").split(",") else None
+
+    # -- calls and checks
+
     async def call(self, client: Client, operation: Event) -> Completion:
         """Call the client's method. Streams and sessions end with their client, which the history must show."""
         # The session is put back only if the call succeeds.
         owner, watched = self._sessions.pop(operation.process, (client, {}))
         if owner is not client:
-            raise Definite("the client was replaced")
-        if operation.f in _POLLS and _continues_closed_stream(operation, watched):
+            raise Definite(_REPLACED)
+        if operation.f in POLLS and _continues_closed_stream(operation, watched):
             raise Definite("the stream is not open")
         if self.has_put_many is None:
             self.has_put_many = isinstance(client, HasOptionalMethods) and await client.has_method("put_many")
 
-        if operation.f in _POLLS:
+        if operation.f in POLLS:
             result = await _call_watch(client, operation, watched)
         else:
             method = self.methods.get(operation.f, operation.f)
@@ -453,9 +457,12 @@ class Scan(Watch):
     about = "writes and scans directories; each scan is a current snapshot"
     calls = ("put", "delete", "scan")
     relaxations = (SESSION_SCANS,)
+    is_auditable = True
 
 
 class Feed(Watch):
     about = "writes and watches directories; each stream delivers every change, once and in order"
     calls = ("put", "delete", "watch")
     relaxations = (REDELIVERS,)
+    is_auditable = True
+    read_kind = None  # its streams read each node's whole log as they catch up

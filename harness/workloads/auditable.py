@@ -1,0 +1,126 @@
+"""What a workload supplies so that a healed cluster can be audited (`run.audit`): probes, and reads of whole keys."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, ClassVar, NamedTuple, Protocol
+
+from splitbrain.checkers.history import Event, Key
+from splitbrain.checkers.history.display import format_values
+from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.harness.generator import Template
+from splitbrain.harness.workloads.base import Workload
+
+
+class NoSuccess(Exception):  # noqa: N818 - an outcome, not a malfunction
+    """An operation did not do what it had to. The message is the client's error, or what was wrong with the reply."""
+
+    def __init__(self, completion: Event, problem: str | None = None) -> None:
+        super().__init__(problem or str(completion.error))
+        self.completion = completion
+
+
+Perform = Callable[[Template], Awaitable[Event]]
+"""Carries out an operation as part of the history, and returns its completion. Raises `NoSuccess` unless it is `ok`."""
+
+
+class Probe(Protocol):
+    """An attempt to make one `kind` of operation succeed on a client's `thread`. No other client updates its `key`."""
+
+    kind: str
+    key: int
+    thread: int
+
+    async def perform(self, operation: Template) -> Event:
+        """See `Perform`. An operation of another kind only prepares the key, and may go to another node."""
+
+    def new_value(self) -> int:
+        """Return a value that has not been written yet."""
+
+    async def wait(self) -> bool:
+        """Pause before asking again for something that is on its way. Return False if it is time to give up."""
+
+
+class Missing(NamedTuple):
+    """An acknowledged update that a reply lacks. Unless that `is_certain`, another update may have replaced it."""
+
+    description: str
+    is_certain: bool = True
+
+
+FindMissing = Callable[[Key, Any], Missing | None]
+"""Returns what a key's state lacks, if anything. A malformed state lacks nothing, since the check reports that."""
+
+
+class Auditable(Workload):
+    """A workload that takes part in audits, if it `is_auditable`. The defaults suit one whose keys have a `read`."""
+
+    read_kind: ClassVar[str | None] = "read"
+    """The kind of operation that `read_state` uses. None if no operation shows a key without changing it."""
+    checks_last_read: ClassVar[bool] = False
+    """Whether `check` finds a violation if the last read of a key lags. Otherwise the audit has to report that."""
+
+    def list_kinds(self) -> Sequence[str]:
+        """Return the kinds of operation. Each comes after those that prepare its probe."""
+        names = {method: name for name, method in self.methods.items()}
+        return [names.get(method, method) for method in self.calls]
+
+    def find_kind(self, event: Event | Template) -> str:
+        """Return the kind of an operation."""
+        return "read" if event.f == FINAL_READ else event.f
+
+    def find_keys(self, event: Event | Template) -> Sequence[Key]:
+        """Return the keys of an operation."""
+        return [event.key]
+
+    def shows_success(self, completion: Event) -> bool:
+        """Return whether the completion shows that its kind of operation works."""
+        return completion.type == "ok"
+
+    async def run_probe(self, probe: Probe) -> None:
+        """Perform an operation of the probe's kind, such that it must succeed. Raises `NoSuccess`."""
+        value = None if probe.kind == self.read_kind else probe.new_value()
+        await probe.perform(Template(probe.kind, probe.key, value))
+
+    def build_warm_up(self, unused_key: int) -> Template | None:
+        """Return a harmless operation, if the final operations are updates. Each client performs it before them.
+
+        The first operation on a connection that a fault has broken is indeterminate, and so could explain a loss.
+        """
+        return None
+
+    async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
+        """Return what a node has under the key. `earlier` is its last answer, or None. Raises `NoSuccess`."""
+        completion = await perform(Template("read", key))
+        return completion.value
+
+    def extract_content(self, state: object) -> object:
+        """Return the part of a state on which all replicas should agree."""
+        return state
+
+    def expect_updates(self, events: Sequence[Event]) -> FindMissing | None:
+        """If reads may lag, return what tells whether one has caught up with these events."""
+        return None
+
+
+def expect_elements(acknowledged: Iterable[tuple[Key, object]]) -> FindMissing:
+    """Return the expectation that each key holds a list with its acknowledged elements, which are integers."""
+    by_key = defaultdict[Key, list[object]](list)
+    for key, element in acknowledged:
+        by_key[key].append(element)
+
+    def find_missing(key: Key, state: object) -> Missing | None:
+        elements = state or []
+        if not isinstance(elements, list) or any(type(element) is not int for element in elements):
+            return None
+        missing = [element for element in by_key[key] if element not in elements]
+        return Missing(format_values(missing)) if missing else None
+
+    return find_missing
+
+
+def sort_elements(state: object) -> object:
+    """Return a collection in a fixed order, so that replicas can be compared. Null stands for an empty one."""
+    elements = state or []
+    return sorted(elements, key=repr) if isinstance(elements, list) else state
