@@ -70,7 +70,10 @@ def check_stats(test: Test, events: Sequence[Event], blocking: Blocking) -> Chec
 
 
 def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int, int]:
-    """Return how many updates were answered, and how many pairs of them overlapped on the same object."""
+    """Return how many updates were answered, and how many pairs of them overlapped on the same object.
+
+    The only update of an object does not count, since it had nothing to compete with.
+    """
     invoked: dict[Process, int] = {}
     answered: set[int] = set()  # two indexes for each update: its invocation and its completion
     for index, event in enumerate(events):
@@ -88,7 +91,8 @@ def count_overlaps(events: Sequence[Event], reads: Collection[str]) -> tuple[int
             pending[event.key] += 1
         else:
             pending[event.key] -= 1
-    return len(answered) // 2, pairs
+    by_key = Counter(events[index].key for index in answered if events[index].type == "invoke")
+    return sum(count for count in by_key.values() if count > 1), pairs
 
 
 def check_nemesis(

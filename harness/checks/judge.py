@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.result import Verdict, merge
+from splitbrain.harness.checks.audit import Audit
 from splitbrain.harness.checks.bypass import describe_bypass
 from splitbrain.harness.checks.coverage import (
     ErrorShare,
@@ -64,6 +65,7 @@ class Results(msgspec.Struct, frozen=True):
     - `requests` says what was asked and what happened.
     - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `safety.variables`.
     - `settings` are the settings of the system that were given or drawn.
+    - `audit` says what clients looked at after the last fault.
     """
 
     verdict: Verdict
@@ -105,6 +107,7 @@ class Results(msgspec.Struct, frozen=True):
     variables: Sequence[Occurrence] | UnsetType = UNSET
     deciding_check: str | UnsetType = UNSET
     last_point: str | UnsetType = UNSET
+    audit: Audit | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -183,6 +186,7 @@ def _add_observations(results: Results, observations: RunObservations) -> Result
         system_version=observations.system_version,
         programs=observations.programs,
         images=observations.images or UNSET,
+        audit=observations.audit or UNSET,
         rounds=observations.rounds or UNSET,
         points=UNSET if observations.points is None else list_point_rows(observations.points, results.faults),
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
@@ -207,8 +211,14 @@ def _run_checks(
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": requests.check,
-        "stats": bypass or check_stats(test, events, observations.blocking),
+        "stats": bypass or check_stats(test, _omit_probes(events, observations), observations.blocking),
     }
+
+
+def _omit_probes(events: Sequence[Event], observations: RunObservations) -> Sequence[Event]:
+    """Return the events without those of probes, whose success does not show that the workload has tested anything."""
+    probes = {index for span in observations.probe_spans for index in span}
+    return [event for event in events if event.index not in probes] if probes else events
 
 
 def _list_faults(events: Sequence[Event], observations: RunObservations) -> Sequence[FaultRow]:
@@ -223,6 +233,10 @@ def _amend_checks(
     """Return the checks in the order of their importance, with what else is known about the run."""
     if any(map(observations.exit_policy.is_fatal, exits)):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
+    if observations.replica_difference is not None:
+        has_only_lag = observations.lag is not None and checks["linearizable"].verdict is not Verdict.INVALID
+        name = "recovery" if has_only_lag else "linearizable"
+        checks[name] = explain_failure(checks[name], observations.replica_difference)
     if caveat := _find_caveat(test, events):
         checks |= {name: explain_failure(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
     if observations.stray_data is not None:
@@ -272,6 +286,8 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
     elif observations.ended_early_ns is not None:
         seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
         rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
+    elif observations.lag is not None and not is_invalid and checks["recovery"].verdict is Verdict.VALID:
+        rows["recovery"] = Check(Verdict.UNKNOWN, f"inconclusive: at the recovery timeout, {observations.lag.message}")
     elif observations.missing_update and checks["stats"].verdict is Verdict.VALID:
         rows["stats"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.missing_update}; see the nodes' logs")
     elif test.scenario and rounds and all(played.problem for played in rounds) and observations.layer_failure is None:

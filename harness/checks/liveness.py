@@ -165,6 +165,18 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
     )
 
 
+def lag_violation(problem: str, limit_s: float, last_event: str) -> LivenessViolation:
+    """Return the violation for a node whose reads may lag, but have not caught up in time."""
+    return _build_liveness_violation(
+        "liveness acknowledged data stayed missing",
+        f"the cluster did not recover. {limit_s:g} s after the last {last_event}, {problem}.",
+        (),
+        limit_s,
+        problem=problem,
+        hint=_RECOVERY_HINT,
+    )
+
+
 def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequence[str]) -> LivenessViolation:
     """Return the violation for keys that were not served while only lasting faults were active."""
     names = " and ".join(lasting)

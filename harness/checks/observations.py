@@ -8,9 +8,11 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.audit import Audit
 from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.leadership import Leadership
@@ -36,6 +38,17 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
     steps: tuple[str, ...] = ()
 
 
+class Lag(msgspec.Struct, frozen=True):
+    """A node of the healed cluster still lacked an acknowledged update after the recovery timeout.
+
+    Unless that `is_certain`, another update may have replaced it. If it `shows_in_history`, that check reports it.
+    """
+
+    message: str
+    is_certain: bool
+    shows_in_history: bool
+
+
 class RunObservations(msgspec.Struct):
     """The observations of a run that are not in its history.
 
@@ -44,6 +57,9 @@ class RunObservations(msgspec.Struct):
     - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
     - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
+    - `successes`: where each kind of operation has succeeded; None without audits.
+    - `probe_spans`: the indexes of the events of probes.
+    - `audit`: what the last final phase looked at. `lag` and `replica_difference` are what it saw of the replicas.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `unused`: the faults that act on something that the nodes have never used, with the evidence of that.
     - `offered`: the capabilities of the environment on a machine that lacks nothing.
@@ -80,6 +96,11 @@ class RunObservations(msgspec.Struct):
     unserved_under_lasting_faults: Sequence[Key] = ()
     lasting_end_ns: int = 0
     final_end_ns: int = 0
+    successes: SuccessTable | None = None
+    probe_spans: list[range] = []
+    audit: Audit | None = None
+    lag: Lag | None = None
+    replica_difference: str | None = None
     skipped: Mapping[str, str] = {}
     unused: Mapping[str, str] = {}
     offered: frozenset[Capability] = frozenset()

@@ -9,11 +9,13 @@ from collections.abc import Collection, Iterator, Sequence
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.audit import describe_audit
 from splitbrain.harness.checks.coverage import describe_last_error, find_last_error, is_timeout_error
 from splitbrain.harness.checks.liveness import (
     find_first_stall,
     find_never_answered,
     has_served_before_faults,
+    lag_violation,
     lasting_fault_violation,
     recovery_failures,
     stall_violation,
@@ -29,7 +31,7 @@ from splitbrain.harness.workloads import WORKLOADS
 
 
 def check_recovery(test: Test, observations: RunObservations, events: Sequence[Event]) -> Check:
-    """Check liveness: whether the healed cluster became healthy and served every key.
+    """Check liveness: whether the healed cluster became healthy, served every key and passed its audit.
 
     The check also fails if keys were not served under lasting faults, or if the cluster stalled while no fault was
     active. It is unknown if the cluster cannot be blamed, for example because the run was aborted or a fault was not
@@ -50,12 +52,17 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         return excused[0]
     if observations.unserved is None:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
+    if observations.lag is not None and not observations.lag.is_certain:
+        doubt = "the system may have ordered the updates differently"
+        return Check(Verdict.UNKNOWN, f"inconclusive: it seems that {observations.lag.message}, but {doubt}")
 
     reason = f"the healed cluster served every {WORKLOADS.find(test.workload).unit}"
     for node in observations.absent:
         own = [excuse for excuse in observations.excuses if excuse.node == node and excuse.is_certain]
         if latest := use_excuse(reversed(own), RECOVERY):
             reason += f", without {node} ({latest.reason})"
+    if observations.audit is not None:
+        reason += f": {describe_audit(observations.audit)}"
     return Check(Verdict.VALID, reason)
 
 
@@ -84,6 +91,7 @@ def _explain_untested(test: Test, observations: RunObservations, events: Sequenc
 def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> Iterator[tuple[int, Check]]:
     """Yield each failure to serve with its time: under lasting faults, in the final phase, and in a stall."""
     limit_s = test.recovery_limit_s
+    lag = observations.lag
     last_event = "fault was healed" if test.nemesis else "operation"
     if keys := observations.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
@@ -97,6 +105,9 @@ def _list_failures(test: Test, observations: RunObservations, events: Sequence[E
         violation = unserved_violation(observations.unserved, limit_s, last_event)
         detail = _describe_absent(observations.absent) or _describe_final_timeouts(test, events)
         yield observations.final_end_ns, _build_liveness_check(violation, detail=detail)
+    elif lag is not None and lag.is_certain and not lag.shows_in_history:
+        failure = _build_liveness_check(lag_violation(lag.message, limit_s, last_event))
+        yield observations.final_end_ns, failure
     elif observations.stall_limit_s is not None and not observations.unserved_under_lasting_faults:
         # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
         extra_timeout_s = max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)

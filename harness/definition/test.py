@@ -14,6 +14,7 @@ from random import Random
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from splitbrain.checkers.history import Process
 from splitbrain.checkers.models.properties import WeakConsistency
 from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.definition import options, presets, profiles
@@ -143,6 +144,16 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         if not any(spec.needs_own_disk for spec in self.nemesis):
             return None
         return _BASE_DISK_MEGABYTES + math.ceil(self.rate * self.time_limit_s * _DISK_BYTES_PER_OPERATION / (1 << 20))
+
+    @property
+    def client_nodes(self) -> tuple[str, ...]:
+        """The nodes that have clients."""
+        return self.nodes[: self.concurrency]
+
+    def find_node(self, process: Process) -> str:
+        """Return the node of a client's process or thread. Threads are assigned to nodes round-robin."""
+        thread = int(process) % self.concurrency
+        return self.nodes[thread % len(self.nodes)]
 
     @property
     def lasting(self) -> frozenset[str]:

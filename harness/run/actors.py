@@ -48,7 +48,7 @@ class Actors(msgspec.Struct):
 
 
 async def create_actors(session: Session) -> Actors:
-    """Return the actors for a cluster that has formed. The test begins now. The caller must close the nemesis."""
+    """Return the actors for a cluster that has formed. The caller must close the nemesis."""
     environment = session.environment
     observations = session.observations
 
@@ -62,8 +62,6 @@ async def create_actors(session: Session) -> Actors:
 
     if session.policy.watches_machines:
         monitors.start_recording(session.cluster, session.directory.path)
-    if not observations.began_ns:  # a crash in the first start has begun the test earlier
-        observations.began_ns = environment.now_ns()
     if session.test.fail_fast and session.policy.watches_traces and observations.traces is not None:
         environment.spawn(session.violation_watch.watch_traces(observations.traces))
     return Actors(workers, nemesis, driver, faults)
@@ -85,9 +83,8 @@ def create_driver(session: Session, workers: Sequence[Worker], nemesis: Nemesis 
 
 
 def create_workers(session: Session) -> list[Worker]:
-    """Return a worker for each client thread. Threads are assigned to nodes round-robin."""
-    nodes = session.test.nodes
-    return [_create_worker(session, nodes[thread % len(nodes)]) for thread in range(session.test.concurrency)]
+    """Return a worker for each client thread."""
+    return [_create_worker(session, session.test.find_node(thread)) for thread in range(session.test.concurrency)]
 
 
 def _create_worker(session: Session, node: str) -> Worker:

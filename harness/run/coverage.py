@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from splitbrain.harness.checks.audit import list_gaps
 from splitbrain.harness.checks.exercised import DAMAGE_WARNING, PROFILE, list_warnings
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import RunObservations
@@ -42,6 +43,8 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         nodes = ", ".join(observations.silent)
         advice = "define `status` to tell a follower from a broken node"
         warnings["silent"] = f"no client of {nodes} succeeded after the faults, so recovery is not confirmed; {advice}"
+    if observations.audit is not None and (gaps := list_gaps(observations.audit)):
+        warnings["audit"] = "; ".join(gaps)
     if observations.has_unconfirmed_members:
         warnings["members"] = "no change of membership was confirmed; let the leader's `status` report `members`"
     if reason := results.skipped.get(f"{PROFILE} {test.profile}"):

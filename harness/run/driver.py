@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.clients.base import Client, Definite
-from splitbrain.harness.generator import Generator
-from splitbrain.harness.generator.context import Later, Thread
+from splitbrain.harness.generator import EXHAUSTED, Generator
+from splitbrain.harness.generator.context import Later, Template, Thread
 from splitbrain.harness.generator.interpreter import Completion, Done, Interpreter
 from splitbrain.harness.nodes.runtime import Future, Runtime
 from splitbrain.harness.run.history_file import HistoryFile
@@ -85,6 +85,12 @@ class Driver:
         finally:
             self._finished = None
 
+    async def perform(self, thread: int, template: Template) -> Event:
+        """Execute one operation on a free thread while no generator runs, and return its completion."""
+        assert self._finished is None, "a generator is running"
+        self._interpreter.begin(EXHAUSTED)
+        return await self._execute(self._interpreter.invoke(thread, template, self._runtime.now_ns()))
+
     def _advance(self) -> None:
         """Start every operation that is due, and set an alarm for the next one."""
         runtime = self._runtime
@@ -107,7 +113,11 @@ class Driver:
             self._finished.set_result(None)
 
     async def _execute_singly(self, planned: Event) -> None:
-        """Prepare the operation's thread, execute the operation, and record both of its events."""
+        await self._execute(planned)
+        self._advance()
+
+    async def _execute(self, planned: Event) -> Event:
+        """Prepare the operation's thread, execute the operation, record both of its events, and return the second."""
         thread = self._interpreter.thread_of(planned)
         if thread in self._workers:
             await self._workers[thread].prepare()
@@ -115,8 +125,9 @@ class Driver:
         record = self._recorder.record if thread != NEMESIS else lambda event: None
         record(invocation)
         completion = await self._handlers[thread](invocation)
-        record(self._interpreter.complete(planned, completion, self._runtime.now_ns()))
-        self._advance()
+        event = self._interpreter.complete(planned, completion, self._runtime.now_ns())
+        record(event)
+        return event
 
     def _start_in_batch(self, planned: Event) -> None:
         """Buffer the invocation if its thread is prepared, and pass the operation to the thread's task or a new one."""

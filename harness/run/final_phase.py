@@ -15,6 +15,7 @@ from splitbrain.harness.checks import liveness
 from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import PAUSED
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT, RETIRED_KEYS
 from splitbrain.harness.generator import (
     Generator,
     nemesis,
@@ -52,13 +53,15 @@ class FinalPhase:
         self._environment = session.environment
         self._observations = session.observations
         self._has_unhealed_fault = False
+        self._audits = session.test.has_revision(RETIRED_KEYS)
         self._limit_s = session.test.recovery_limit_s
         """How long the final reads may take. `heal_and_read` chooses it, and later steps use the same limit."""
 
     @property
     def has_recovered(self) -> bool:
-        """Whether all faults were healed, and the cluster then became healthy and served every key."""
-        return not (self._has_unhealed_fault or self._observations.unrecovered or self._observations.unserved)
+        """Whether all faults were healed, and the cluster then became healthy, served every key and caught up."""
+        observations = self._observations
+        return not (self._has_unhealed_fault or observations.unrecovered or observations.unserved or observations.lag)
 
     # -- lasting faults
 
@@ -119,7 +122,9 @@ class FinalPhase:
 
     async def read(self) -> None:
         """Run the final reads on the healed cluster, and record which nodes another process has killed."""
-        await self._create_final_reads().check_healed(self._limit_s)
+        # While a fault is active, a node has every reason to refuse or to lag.
+        audits = self._audits and not self._has_unhealed_fault
+        await self._create_final_reads().check_healed(self._limit_s, audits)
         # This is asked every time, since systemd forgets an exit when the closing faults restart the node.
         killed = await monitors.describe_external_kills(self._cluster)
         self._observations.interference = self._observations.interference or killed
@@ -237,6 +242,12 @@ class FinalPhase:
         observations.custom_checks = {
             name: earlier.get(name, row) if row.verdict is Verdict.VALID else row for name, row in rows.items()
         }
+
+    async def run_closing_audit(self) -> None:
+        """Read once more, now with an audit, if the test's revision has that only at its very end."""
+        if self._test.behaviour_revision == CLOSING_AUDIT and self.has_recovered and self._session.audited_workload:
+            self._audits = True
+            await self.read()
 
     async def _drive_nemesis(self, generator: Generator) -> None:
         await self._actors.driver.drive(nemesis(generator))

@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Collection, Sequence
+from functools import partial
 from itertools import cycle, takewhile
 
 import msgspec
+from msgspec.structs import replace
 
-from splitbrain.checkers.history import NEMESIS, Event, Key, Process
+from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
+from splitbrain.harness.checks.audit import summarize_audit
 from splitbrain.harness.checks.coverage import find_last_error
 from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import After, EachProcess, Generator, Template, Until, clients, operations
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.run.audit import Auditor, warm_up
 from splitbrain.harness.run.driver import Driver, Worker
+from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
@@ -33,6 +40,14 @@ _MIN_RETRY_INTERVAL_S = 0.1
 _ONE_ATTEMPT = 0
 """A deadline that has passed already, so that operations are tried once and not retried."""
 
+_GRACE_TIMEOUTS = 5
+"""With many keys, how many operation timeouts the cluster has after its latest progress, even beyond the deadline."""
+
+_NOT_AUDITED = (
+    "the custom workload takes no part in audits, so it is not confirmed that every kind of operation succeeds again, "
+    "or that every node has every key"
+)
+
 
 async def start_after_expected_exits(cluster: Cluster) -> None:
     """Start the nodes whose last exit is one that the adapter expects."""
@@ -44,9 +59,13 @@ async def start_after_expected_exits(cluster: Cluster) -> None:
 
 
 class FinalReads:
-    """The final operations on the keys that the history has from the session's `first_event` on."""
+    """The final operations on the keys that the history has from `first_event` on, by default the session's."""
 
-    def __init__(self, session: Session, driver: Driver, workers: Sequence[Worker]) -> None:
+    def __init__(
+        self, session: Session, driver: Driver, workers: Sequence[Worker], first_event: int | None = None
+    ) -> None:
+        self._session = session
+        self._clients = NodeClients(session, driver, workers)
         self._driver = driver
         self._workers = workers
         self._test = session.test
@@ -55,7 +74,9 @@ class FinalReads:
         self._observations = session.observations
         self._workload = session.workload
         self._pace = session.pace
-        self._first_event = session.first_event
+        self._first_event = session.first_event if first_event is None else first_event
+        self._began_ns = self._now_ns()
+        self._auditor: Auditor | None = None
 
     async def check_lasting(self) -> None:
         """Record which keys the cluster does not serve under its lasting faults, and why it may be right not to."""
@@ -64,6 +85,7 @@ class FinalReads:
         await self._poll_exits()
         lost = await cluster.list_lost(cluster.list_required())
         deadline_ns = _ONE_ATTEMPT if lost else began_ns + int(self._test.recovery_limit_s * 1e9)
+        await warm_up(self._session, self._clients)
         unserved = await self.request_all_keys(deadline_ns)
         self._observations.unserved_under_lasting_faults = unserved
         self._observations.lasting_end_ns = self._now_ns()
@@ -87,16 +109,17 @@ class FinalReads:
             return f"{', '.join(lost)} had exited, so the lasting fault may have left no majority"
         return self._describe_client_failure()
 
-    async def check_healed(self, limit_s: float) -> None:
-        """Record whether the healed cluster recovers within `limit_s`.
+    async def check_healed(self, limit_s: float, audits: bool) -> None:
+        """Record whether the healed cluster recovers within `limit_s` and, if it `audits`, whether it passes that.
 
         Failed operations are retried, since the leader may change at any time. If a node exits meanwhile, all is done
-        again, because its deployment may restart it. The system's own probe comes last, with a fresh `limit_s`.
+        again, because its deployment may restart it. The system's own probe and the audit have their own time.
         """
         cluster = self._cluster
         began_ns = self._now_ns()
         end_ns = began_ns + int(limit_s * 1e9)
         exited = list[Node]()
+        healed_index = len(self._recorder)
         while True:
             problem = await cluster.wait_healthy(max(end_ns - self._now_ns(), 0) / 1e9)
             if problem is None:
@@ -105,22 +128,36 @@ class FinalReads:
                     problem = await self._describe_exits(still_down)
             self._observations.unrecovered = problem
             self._observations.absent = cluster.damaged.absent
-            exited = await self._read_keys(end_ns, limit_s)
+            exited = await self._read_keys(end_ns, limit_s, audits)
             if problem is not None or not exited:
                 break
             if self._now_ns() >= end_ns:
                 self._observations.unrecovered = await self._describe_exits(exited)
                 break
             await start_after_expected_exits(cluster)
-        if not (self._observations.unrecovered or self._observations.unserved or self._observations.absent):
-            connections = cluster.environment.admin_connections
-            probe = cluster.system.probe_after_recovery
-            self._observations.unrecovered = await connections.call_adapter(probe, connections, limit_s)
-        if self._observations.unrecovered or self._observations.unserved:
+        if self._auditor is None:
+            await self._run_system_probe(limit_s)
+        self._record_summary(healed_index)
+        if self._observations.unrecovered or self._observations.unserved or self._observations.lag:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
             cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), began_ns)
 
-    async def _read_keys(self, end_ns: int, limit_s: float) -> list[Node]:
+    async def _run_system_probe(self, limit_s: float) -> None:
+        observations = self._observations
+        if not (observations.unrecovered or observations.unserved or observations.absent):
+            connections = self._cluster.environment.admin_connections
+            probe = self._cluster.system.probe_after_recovery
+            observations.unrecovered = await connections.call_adapter(probe, connections, limit_s)
+
+    def _record_summary(self, healed_index: int) -> None:
+        audit = summarize_audit(self._test, self._workload, self._recorder.peek(healed_index))
+        if self._auditor is not None:
+            audit = replace(audit, left_out=self._auditor.left_out, unconfirmed=self._auditor.unconfirmed)
+        elif self._test.has_revision(CLOSING_AUDIT) and self._session.audited_workload is None:
+            audit = replace(audit, unconfirmed=[_NOT_AUDITED])
+        self._observations.audit = audit
+
+    async def _read_keys(self, end_ns: int, limit_s: float, audits: bool) -> list[Node]:
         """Read every key, and at every node. Return the nodes that should have stayed up meanwhile, but did not."""
         cluster = self._cluster
         observations = self._observations
@@ -128,7 +165,9 @@ class FinalReads:
         deadline_ns = self._choose_deadline_ns(began_ns, end_ns, limit_s)
         await self._poll_exits()
         exit_count = len(cluster.exits.seen)
+        healed_index = len(self._recorder)
 
+        await warm_up(self._session, self._clients)
         observations.unserved = await self.request_all_keys(deadline_ns)
         observations.final_end_ns = self._now_ns()
         if observations.unrecovered is not None:
@@ -136,14 +175,51 @@ class FinalReads:
         if not observations.unserved and cluster.environment.policy.watches_exits:
             observations.unrecovered = await self._ask_every_node(began_ns, deadline_ns, exit_count)
 
+        if not (observations.unserved or observations.unrecovered):
+            is_eventual = self._test.consistency == EVENTUAL
+            if not is_eventual:
+                await self.catch_up(self._test.recovery_limit_s, exit_count)
+            if audits:
+                await self._audit(healed_index, exit_count, limit_s)
+            if is_eventual:
+                reads = EachProcess(operations(Template(FINAL_READ, key) for key in self._list_keys()))
+                await self._driver.drive(clients(After(cluster.system.convergence_s, reads)))
+
         if observations.unserved or observations.unrecovered:
             cluster.ledger.doubt_recovery(self._find_client_doubt(), began_ns)
-        elif self._test.consistency == EVENTUAL:
-            reads = EachProcess(operations(Template(FINAL_READ, key) for key in self._list_keys()))
-            await self._driver.drive(clients(After(cluster.system.convergence_s, reads)))
-        else:
-            await self.catch_up(self._test.recovery_limit_s, exit_count)
         return await self._poll_exits(exit_count)
+
+    async def _audit(self, healed_index: int, exit_count: int, limit_s: float) -> None:
+        """Probe each kind of operation, and read every key through every node, if the workload allows that."""
+        session = self._session
+        observations = self._observations
+        if session.audited_workload is None:
+            return
+
+        async def has_exit() -> bool:
+            return bool(await self._poll_exits(exit_count))
+
+        self._auditor = Auditor(session, session.audited_workload, self._clients, healed_index, has_exit)
+        await self._run_system_probe(limit_s)  # first, since baselines know its signatures
+        doubt = None
+        if observations.unrecovered is None:
+            probed_keys = FinalReads(session, self._driver, self._workers, first_event=len(self._recorder))
+            doubt = await self._auditor.probe()
+            await probed_keys._finish_probes(exit_count)
+        await self._auditor.read_replicas()
+        observations.final_end_ns = self._now_ns()
+        self._cluster.ledger.doubt_recovery(doubt, self._began_ns)
+
+    async def _finish_probes(self, exit_count: int) -> None:
+        """Give the keys of probes their final operations, without which the check could not be valid."""
+        observations = self._observations
+        if observations.unrecovered is not None:
+            await self.request_all_keys(_ONE_ATTEMPT)
+            return
+        limit_s = self._test.recovery_limit_s
+        observations.unserved = await self.request_all_keys(self._now_ns() + int(limit_s * 1e9))
+        if not observations.unserved:
+            await self.catch_up(limit_s, exit_count)
 
     def _choose_deadline_ns(self, began_ns: int, end_ns: int, limit_s: float) -> int:
         """Return until when reads that start at `began_ns` are retried. The recovery limit runs out at `end_ns`."""
@@ -193,18 +269,41 @@ class FinalReads:
         working = self._list_client_nodes().difference(self._cluster.ledger.list_excused(RECOVERY))
         # An excused node need not answer. But every other attempt has all clients, which a custom workload may need.
         choices = cycle([working, None] if working and working != self._list_client_nodes() else [None])
+        # Retired keys are many. Asking for them may take any time, which must not count against the cluster.
+        has_many_keys = self._pace.retires_keys
+        is_advancing = has_many_keys
         while unserved:
             began_ns = self._now_ns()
             generator = workload.final_generator(unserved, self._build_pace())
-            if nodes := next(choices):
+            if has_many_keys:
+                generator = Until(partial(self._is_hopeless, began_ns, deadline_ns), generator)
+            answering = self._list_answering_nodes() if is_advancing else None
+            if nodes := answering or next(choices):
                 generator = self._restrict(generator, nodes)
             await self._driver.drive(generator)
+
+            asked = unserved
             unserved = workload.unserved(keys, recorder.events(first_index))
+            is_advancing = has_many_keys and len(unserved) < len(asked)
+            if is_advancing and deadline_ns != _ONE_ATTEMPT:
+                deadline_ns = max(deadline_ns, self._now_ns() + self._grace_ns)
             if self._now_ns() >= deadline_ns or (unserved and await self._poll_exits(exit_count)):
                 return workload.starved(keys, recorder.events(first_index))
-            if unserved:
+            if unserved and not is_advancing:
                 await self._pause_since(began_ns)
         return unserved
+
+    def _list_answering_nodes(self) -> set[Node]:
+        return {node for node, served_ns in self._cluster.served_ns.items() if served_ns >= self._began_ns}
+
+    def _is_hopeless(self, attempt_ns: int, deadline_ns: int) -> bool:
+        """Return whether the deadline has passed, and the attempt that began at that time gets no more answers."""
+        latest_ns = max([attempt_ns, *self._cluster.served_ns.values()])
+        return self._now_ns() >= max(deadline_ns, latest_ns + self._grace_ns)
+
+    @property
+    def _grace_ns(self) -> int:
+        return int(_GRACE_TIMEOUTS * self._test.operation_timeout_s * 1e9)
 
     # -- single nodes
 
@@ -238,7 +337,7 @@ class FinalReads:
 
             # A silent node is broken only if it was asked for an operation that every node should serve.
             attempts = [event for event in self._recorder.events(first_index) if event.f in shared]
-            asked = {self._find_node(event.process) for event in attempts}
+            asked = {self._test.find_node(event.process) for event in attempts}
             broken = [node for node in silent if node in required and node in asked]
             if not broken or self._now_ns() >= deadline_ns or await self._poll_exits(exit_count):
                 break
@@ -252,11 +351,11 @@ class FinalReads:
 
     def _close_clients(self, nodes: Collection[Node]) -> None:
         for thread, worker in enumerate(self._workers):
-            if self._find_node(thread) in nodes:
+            if self._test.find_node(thread) in nodes:
                 worker.close()
 
     def _describe_broken(self, nodes: Sequence[Node], attempts: Sequence[Event]) -> Problem:
-        own_attempts = [event for event in attempts if self._find_node(event.process) in nodes]
+        own_attempts = [event for event in attempts if self._test.find_node(event.process) in nodes]
         error = short(str(find_last_error(own_attempts)))
         message = (
             f"the clients of {', '.join(nodes)} succeeded before the faults, but no longer do; last error: {error}"
@@ -270,8 +369,8 @@ class FinalReads:
         """
         before_faults = takewhile(lambda event: event.process != NEMESIS, self._recorder.events())
         completions = [event for event in before_faults if event.type != "invoke"]
-        asked = {(self._find_node(event.process), event.f) for event in completions}
-        answered = {(self._find_node(event.process), event.f) for event in completions if is_answer(event)}
+        asked = {(self._test.find_node(event.process), event.f) for event in completions}
+        answered = {(self._test.find_node(event.process), event.f) for event in completions if is_answer(event)}
 
         asked_nodes = {node for node, _ in asked}
         serving_nodes = {node for node, _ in answered}
@@ -284,15 +383,11 @@ class FinalReads:
 
     def _restrict(self, generator: Generator, nodes: Collection[Node]) -> Generator:
         """Return the generator on the threads of these nodes' clients."""
-        threads = {thread for thread in range(self._test.concurrency) if self._find_node(thread) in nodes}
+        threads = {thread for thread in range(self._test.concurrency) if self._test.find_node(thread) in nodes}
         return OnThreads("clients", threads.__contains__, _WhilePossible(generator))
 
     def _list_client_nodes(self) -> set[Node]:
-        return {*self._test.nodes[: self._test.concurrency]}
-
-    def _find_node(self, process: Process) -> Node:
-        thread = int(process) % self._test.concurrency
-        return self._test.nodes[thread % len(self._test.nodes)]
+        return {*self._test.client_nodes}
 
     async def _poll_exits(self, count: int = 0) -> list[Node]:
         """Return the nodes that should run, but have exited after the first `count` exits."""
@@ -315,7 +410,8 @@ class FinalReads:
         return f"the client {pool.last_failure}, but it should have replied, with `info` if the node did not"
 
     def _build_pace(self) -> Pace:
-        return msgspec.structs.replace(self._pace, events=self._recorder.peek(self._first_event))
+        rate = math.inf if self._pace.retires_keys else self._pace.rate
+        return replace(self._pace, rate=rate, events=self._recorder.peek(self._first_event))
 
     def _list_keys(self) -> list[Key]:
         return self._workload.keys(self._recorder.events(self._first_event))

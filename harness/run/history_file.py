@@ -35,6 +35,9 @@ class HistoryFile:
         self._cached_events: list[Event] = []
         self._cached_size = 0
 
+    def __len__(self) -> int:
+        return self._count
+
     def record(self, event: Event) -> None:
         """Append the event and write it. Raises `EnvironmentFailure` as `flush` does."""
         self.buffer(event)

@@ -1,9 +1,10 @@
 """The phases of a run, in order. Start reading the harness here.
 
     set up          start the nodes, and wait until they form a healthy cluster
+    survey          probe which kinds of operation each node serves
     main phase      run the workload and the nemesis until the time limit
     lasting faults  if some faults are to stay active, see whether the cluster serves every key despite them
-    heal and read   end all faults, wait until the cluster is healthy, and read every key
+    heal and read   end all faults, wait until the cluster is healthy, read every key, and audit it (`run.audit`)
     closing faults  if the test has restarts, restart once more and read again
     late exits      read again if a node that was restarted exits soon afterwards
     custom checks   run the adapter's own checks, while the nodes are still there
@@ -18,6 +19,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from splitbrain.harness.run.actors import create_actors
+from splitbrain.harness.run.audit import survey
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.first_start import prepare_first_start
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, collect_observations, form_cluster, start_nodes
@@ -39,6 +41,10 @@ async def run_phases(session: Session) -> None:
         actors = await create_actors(session)
         final_phase = FinalPhase(session, actors)
         with closing(actors.nemesis):
+            # A test of the first start may need the very first update, so it has its survey later.
+            if not session.test.tests_first_start:
+                await survey(session, actors)
+            session.note_beginning()
             # Scenarios and most profiles play short rounds. The block below is for tests that have none, or give up.
             is_tested = await try_rounds(session, actors, final_phase, first_start)
             if not is_tested:
@@ -49,4 +55,5 @@ async def run_phases(session: Session) -> None:
                 await final_phase.watch_restarted_nodes()
                 actors.nemesis.close()  # no late fault may disturb the checks
                 await final_phase.run_custom_checks()
+                await final_phase.run_closing_audit()
         await collect_observations(session, actors.workers)

@@ -8,6 +8,7 @@ import msgspec
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.definition import profiles
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
@@ -15,18 +16,23 @@ from splitbrain.harness.nemesis.scenario import (
     awaits_first_update,
 )
 from splitbrain.harness.run.actors import Actors, create_player
+from splitbrain.harness.run.audit import survey
 from splitbrain.harness.run.fail_fast import is_due_for_check
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.first_start import FirstStartCrash, choose_script_after_start
 from splitbrain.harness.run.lifecycle import collect_exits, fetch_logs
 from splitbrain.harness.run.rounds import RoundPlayer, RoundSource
 from splitbrain.harness.run.session import Session
+from splitbrain.harness.workloads.pace import Pace
 
 _SHORT_HISTORY_EVENTS = 20_000
 """A longer history is checked again only when it has grown enough, or the rounds would mostly wait for the checks."""
 
 _EARLY_RATE = 20.0
 """The rate until a power failure after the first updates. More could cause a checkpoint, which syncs everything."""
+
+_EXCEPTION_PERIOD = 4
+"""One round in this many differs from the others in how many updates a key gets."""
 
 
 async def try_rounds(
@@ -88,7 +94,10 @@ class _RoundLoop(msgspec.Struct):
                 has_failed = await self._has_failed()
                 self.source.note_outcome(played, has_failed)
                 accepts_no_updates = session.observations.missing_update is not None
-                if has_failed or accepts_no_updates:
+                if has_failed:
+                    return
+                if accepts_no_updates:
+                    await self.final_phase.run_closing_audit()
                     return
                 if not self._needs_another_round(is_early_crash):
                     break
@@ -100,6 +109,7 @@ class _RoundLoop(msgspec.Struct):
             session.first_event = 0
             await self.final_phase.read()
         await self.final_phase.watch_restarted_nodes()
+        await self.final_phase.run_closing_audit()
 
     def _is_early_crash(self, script: Script) -> bool:
         """Return whether the script crashes a new cluster right after its first update, before it has synced much."""
@@ -115,11 +125,11 @@ class _RoundLoop(msgspec.Struct):
         """Run the phases of one round, and return the outcome of its steps."""
         session = self.session
         observations = session.observations
-        pace = session.pace
-        if is_early_crash:
-            pace = msgspec.structs.replace(pace, rate=min(pace.rate, _EARLY_RATE))
+        if session.test.tests_first_start and session.control is None and not is_early_crash:
+            await survey(session, self.actors)
 
-        timing, played = await self._create_round_player(player).play(session.workload.generator(pace), script)
+        operations = session.workload.generator(self._choose_pace(is_early_crash))
+        timing, played = await self._create_round_player(player).play(operations, script)
         if self.first_start is not None and self.first_start.played is not None:
             played = self.first_start.played  # the steps that count came before the cluster had formed
         observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, session.environment.now_ns()]
@@ -130,9 +140,22 @@ class _RoundLoop(msgspec.Struct):
         await self.final_phase.run_custom_checks()
         return played
 
+    def _choose_pace(self, is_early_crash: bool) -> Pace:
+        session = self.session
+        pace = session.pace
+        if is_early_crash:
+            return msgspec.structs.replace(pace, rate=min(pace.rate, _EARLY_RATE))
+        # Of two overlapping updates either may survive, so some rounds give each key only one. At an I/O error that is
+        # the rule, since the other writers queue behind the update that is held, and would overwrite it.
+        is_exception = (len(session.observations.rounds) + 1) % _EXCEPTION_PERIOD == 0
+        updates_once = not is_exception if session.test.profile == profiles.ERRORS else is_exception
+        return msgspec.structs.replace(pace, updates_once=updates_once)
+
     def _create_round_player(self, player: ScenarioPlayer) -> RoundPlayer:
         session = self.session
-        client_nodes = min(session.test.concurrency, len(session.test.nodes))
+        # Only under this policy do the final reads require an answer from each node that gave one before the faults.
+        has_had_faults = session.first_event > 0 or session.observations.is_first_start
+        awaits_all_nodes = session.policy.watches_exits and not has_had_faults
         return RoundPlayer(
             session.cluster,
             self.actors.driver,
@@ -140,8 +163,7 @@ class _RoundLoop(msgspec.Struct):
             session.recorder,
             self.source.random,
             is_cancelled=session.should_end_early,
-            # Only under this policy do the final reads require an answer from each node.
-            client_nodes=client_nodes if session.policy.watches_exits else 0,
+            client_nodes=len(session.test.client_nodes) if awaits_all_nodes else 0,
         )
 
     def _needs_another_round(self, was_early_crash: bool) -> bool:

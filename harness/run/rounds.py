@@ -110,7 +110,7 @@ class RoundPlayer(msgspec.Struct, frozen=True):
     random: Random
     is_cancelled: Callable[[], bool]
     client_nodes: int = 0
-    """How many nodes have clients."""
+    """How many nodes should answer a client before the steps begin."""
 
     async def play(self, operations: Generator, script: Script) -> tuple[Round, Played]:
         """Run the operations while the steps are played. The round that is returned ends with the steps."""
@@ -157,8 +157,6 @@ class RoundPlayer(msgspec.Struct, frozen=True):
         while environment.now_ns() < deadline_ns and not any(map(is_answer, self.recorder.peek(first_index))):
             await environment.sleep(_POLL_S)
 
-        if first_index > 0:  # there have been faults already
-            return
         deadline_ns = environment.now_ns() + int(_ALL_NODES_TIMEOUT_S * 1e9)
         while environment.now_ns() < deadline_ns and len(self.cluster.served_ns) < self.client_nodes:
             await environment.sleep(_POLL_S)

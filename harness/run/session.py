@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from random import Random
+
+from msgspec.structs import replace
+
 from splitbrain.harness.checks.custom import build_unknown_row
 from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.observations import Round, RunObservations
+from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, NullUndoLog
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT, RETIRED_KEYS
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.generator import Template
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.nemesis.player import Played
 from splitbrain.harness.nemesis.scenario import (
@@ -23,7 +31,10 @@ from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import list_checks
 from splitbrain.harness.systems.program import SystemVersion
+from splitbrain.harness.workloads.auditable import Auditable
 from splitbrain.harness.workloads.pace import Pace
+
+_MAX_KEY_STEP = 7
 
 
 class Session:
@@ -59,6 +70,11 @@ class Session:
         self.system_version = SystemVersion(test.system, system)
         self.observations = self._create_observations()
         self.workload = test.new_workload()
+        self.audited_workload: Auditable | None = None
+        """The workload, if the test has audits and the workload can take part."""
+        if test.has_revision(CLOSING_AUDIT) and isinstance(self.workload, Auditable) and self.workload.is_auditable:
+            self.audited_workload = self.workload
+            self.observations.successes = SuccessTable(test, self.workload, control.successes if control else None)
         self.violation_watch = ViolationWatch(self.cluster, self.workload, recorder, self.observations.exit_policy)
 
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
@@ -93,7 +109,48 @@ class Session:
         if self.environment.may_have_old_data and origin:
             # An existing cluster may hold the keys of earlier runs, so keys start at the time in milliseconds.
             first_key = max(first_key, origin.wall_ns // 1_000_000)
-        return Pace(self.test.concurrency, len(self.test.nodes), self.test.rate, first_key, self.test.writers)
+        pace = Pace(self.test.concurrency, len(self.test.nodes), self.test.rate, first_key, self.test.writers)
+        if self.audited_workload is not None and self.test.has_revision(RETIRED_KEYS):
+            return replace(pace, disruptions=self.cluster.ledger)
+        return pace
+
+    @property
+    def successes(self) -> SuccessTable:
+        """The table of successes, up to the end of the history. Only a test with an `audited_workload` has one."""
+        table = self.observations.successes
+        assert table is not None
+        if table.length < len(self.recorder):
+            table.extend(self.recorder.peek(table.length))
+        return table
+
+    def note_beginning(self) -> None:
+        """Note that the schedule of faults and operations begins now, unless the first start had a crash."""
+        if not self.observations.began_ns:
+            self.observations.began_ns = self.environment.now_ns()
+
+    def generate_unused_keys(self) -> Iterator[int]:
+        """Yield keys that neither the history so far nor the test's explicit operations have.
+
+        The gaps between them are random. Otherwise a series of probes might never come to the shard of its node.
+        """
+        workload = self.audited_workload
+        assert workload is not None
+        scripted = (Template(operation.f, operation.key, operation.value) for operation in self.test.operations or ())
+        reserved = {key for operation in scripted for key in workload.find_keys(operation)}
+        key = self._find_first_unused_key()
+        random = Random(f"{self.test.seed}/keys/{key}")
+        while True:
+            if key not in reserved:
+                yield key
+            key += random.randint(1, _MAX_KEY_STEP)
+
+    def skip_used_keys(self) -> None:
+        """Let the workload use only keys that the history does not have yet. The final phase has the others too."""
+        self._first_key = self._find_first_unused_key()
+
+    def _find_first_unused_key(self) -> int:
+        used = self.workload.keys(self.recorder.peek(self.first_event))
+        return max([self.pace.first_key, *(key + 1 for key in used if isinstance(key, int))])
 
     def switch_to_fresh_keys(self) -> None:
         """Let the workload, and the next final phase, use only keys that the history does not have yet."""
@@ -101,6 +158,7 @@ class Session:
         used = [key for key in self.workload.keys(events) if isinstance(key, int)]
         self._first_key = max(used, default=self._first_key) + 1
         self.first_event += len(events)
+        self.observations.replica_difference = None  # the round has passed, so a late update explains it
 
     def should_end_early(self) -> bool:
         """Look for a violation if the test is to fail fast, and return whether one has been seen."""

@@ -1,0 +1,87 @@
+"""What clients looked at after the last fault. A valid verdict means no more than that."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec import Struct
+
+from splitbrain.checkers.history import Event, Key
+from splitbrain.checkers.history.display import pluralize
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.workloads.auditable import Auditable
+from splitbrain.harness.workloads.base import Workload
+
+
+class Audit(Struct, frozen=True):
+    """The last final phase of a run, as stored in `results.json`.
+
+    - `keys` counts the keys that were read, and `keys_by_node` those that were read through each node.
+    - `successes` has the nodes at which each kind of operation succeeded.
+    - `left_out` counts the keys that were not read through some node, because of the limit on these reads.
+    - `unconfirmed` says what else could not be looked at.
+    """
+
+    keys: int
+    keys_by_node: Mapping[Node, int]
+    successes: Mapping[str, Sequence[Node]]
+    left_out: int = 0
+    unconfirmed: Sequence[str] = ()
+
+
+def summarize_audit(test: Test, workload: Workload, final: Iterable[Event]) -> Audit:
+    """Return what has succeeded among the events of a final phase."""
+    keys: dict[Node, set[Key]] = {node: set() for node in test.nodes}
+    successes = defaultdict[str, set[Node]](set)
+    auditable = workload if isinstance(workload, Auditable) and workload.is_auditable else None
+    for event in final:
+        if event.type != "ok":
+            continue
+        node = test.find_node(event.process)
+        if auditable is None:
+            keys[node].add(event.key)
+            successes[event.f].add(node)
+            continue
+        kind = auditable.find_kind(event)
+        if auditable.read_kind in (kind, None):
+            keys[node].update(auditable.find_keys(event))
+        if auditable.shows_success(event):
+            successes[kind].add(node)
+    return Audit(
+        keys=len(set[Key]().union(*keys.values())),
+        keys_by_node={node: len(keys[node]) for node in test.nodes},
+        successes={kind: sorted(successes[kind], key=test.nodes.index) for kind in sorted(successes)},
+    )
+
+
+def describe_audit(audit: Audit) -> str:
+    """Return one line, such as "41 keys were read through each of 3 nodes; read, write succeeded at every node"."""
+    node_count = len(audit.keys_by_node)
+    readers = {node: count for node, count in audit.keys_by_node.items() if count}
+    keys = "1 key was" if audit.keys == 1 else f"{audit.keys} keys were"
+    if any(count < audit.keys for count in readers.values()):
+        counts = ", ".join(f"{count} through {node}" for node, count in readers.items())
+        parts = [f"{keys} read through {len(readers)} of {node_count} nodes ({counts})"]
+    elif len(readers) < node_count:
+        parts = [f"{keys} read through {len(readers)} of {node_count} {pluralize('node', node_count)}"]
+    else:
+        parts = [
+            f"{keys} read through 1 node" if node_count == 1 else f"{keys} read through each of {node_count} nodes"
+        ]
+
+    kinds_by_place = defaultdict[str, list[str]](list)
+    for kind, nodes in audit.successes.items():
+        place = "every node" if len(nodes) == node_count > 1 else ", ".join(nodes)
+        kinds_by_place[place].append(kind)
+    parts += [f"{', '.join(kinds)} succeeded at {place}" for place, kinds in kinds_by_place.items()]
+    return "; ".join(parts)
+
+
+def list_gaps(audit: Audit) -> list[str]:
+    """Return what the audit should have looked at, but did not."""
+    if not audit.left_out:
+        return list(audit.unconfirmed)
+    limit = f"{audit.left_out} of {audit.keys} keys were not read through every node, which gets the recovery timeout"
+    return [f"{limit} for that; raise --recovery-timeout to read more", *audit.unconfirmed]
