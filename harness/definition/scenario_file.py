@@ -8,9 +8,10 @@ from pathlib import Path
 
 import msgspec
 
+from splitbrain.harness.definition.builder import select_revision
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS, user_code_flags
 from splitbrain.harness.definition.options import OPTIONS, Options, is_omitted
-from splitbrain.harness.definition.revisions import LATEST, parse_revision
+from splitbrain.harness.definition.revisions import parse_revision
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.errors import UsageError
@@ -80,8 +81,7 @@ def format_scenario(test: Test, comments: Sequence[str]) -> str:
     """Return the file that `load_scenario` reads back as this test, which must have a scenario."""
     assert test.environment not in EXISTING_HOST_ENVIRONMENTS
     options = {name: value for name, value in test.options().items() if name in _FILE_OPTIONS}
-    # Real nodes get the latest revision anyway, and never repeat a run exactly.
-    if test.environment == "sim" or test.revision_number != LATEST:
+    if test.revision_number != select_revision(test):
         options[_REVISION] = test.revision_number
     lines = [
         *(f"# {short(comment, 1000)}" for comment in comments),

@@ -24,6 +24,7 @@ from splitbrain.harness.checks.outcome import LogPosition
 from splitbrain.harness.cluster.ledger import LOGS, Excuse
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS
 from splitbrain.harness.definition.options import RANDOM_TUNING, Options, declare
+from splitbrain.harness.definition.revisions import FIRST, LATEST
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import OUT_OF_MEMORY
 from splitbrain.harness.failures.signature import Identity, Signature, all_signatures, legacy_signature, signature_of
@@ -253,6 +254,7 @@ class SavedTest(msgspec.Struct, frozen=True):
     operations: object = None
     concurrency: Integer | None = None
     seed: Integer | None = None
+    revision: Integer = FIRST
     version: str = ""
 
     @property
@@ -270,12 +272,26 @@ def read_results(directory: Path) -> SavedResults | None:
 
 
 def load_results(directory: Path) -> SavedResults:
-    """Return `results.json`, with a legacy workload name in its command upgraded. Raises `BadRecord`."""
+    """Return `results.json`, with its command upgraded to mean what it meant then. Raises `BadRecord`."""
     results = untrusted.load(directory / RESULTS, SavedResults)
+    results = _state_revision(results, directory)
     command = upgrade_text(results.command)
     if command == results.command or _read_test_as_saved(directory).system:
         return results
     return msgspec.structs.replace(results, command=command)
+
+
+def _state_revision(results: SavedResults, directory: Path) -> SavedResults:
+    """Return the results with `--revision` in their command, if its seed would otherwise give another run by now."""
+    # The default has not moved for the simulated Raft outside `explore`, which has neither `versions` nor a profile.
+    gets_latest = bool(results.versions or results.profile)
+    relies_on_default = results.command.startswith("splitbrain run ") and " --revision " not in results.command
+    if not (gets_latest and relies_on_default):
+        return results
+    test = _read_test_as_saved(directory)
+    if test.environment not in ("sim", "vm") or test.revision >= LATEST:
+        return results
+    return msgspec.structs.replace(results, command=f"{results.command} --revision {test.revision}")
 
 
 def read_test(directory: Path) -> SavedTest:

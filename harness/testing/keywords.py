@@ -52,7 +52,7 @@ def define_case(
     revision = parse_revision(revision)
     if isinstance(scenario, str | Path):
         scenario, overrides = load_scenario(Path(scenario), overrides)
-        file_revision = overrides.pop("revision", None)
+        file_revision = parse_revision(overrides.pop("revision", None))
         revision = revision or file_revision
     try:
         steps = msgspec.convert(scenario, tuple[str, ...] | None)

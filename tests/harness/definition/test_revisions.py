@@ -1,0 +1,118 @@
+"""Which revision a test gets, and that whatever repeats the test keeps it."""
+
+import json
+import runpy
+import shlex
+from pathlib import Path
+
+import pytest
+from msgspec import UNSET
+
+from splitbrain import simulate
+from splitbrain.harness.definition.builder import define, format_command
+from splitbrain.harness.definition.options import Options
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT, EPISODES, FIRST, LATEST
+from splitbrain.harness.definition.scenario_file import format_scenario
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.replay.plan import build_replay_test
+from splitbrain.harness.report.regression import render_simulated_test
+from splitbrain.harness.stored_runs.artefact import build_artefact
+from splitbrain.harness.stored_runs.jobs import parse_run_command
+from splitbrain.harness.stored_runs.run import load_results
+from splitbrain.harness.testing.keywords import define_case
+from splitbrain.harness.testing.run import run_case
+from support.preloaded import run_forked
+
+PROGRAM = str(Path(__file__).parents[3] / "examples/job_queue/job_queue.py")
+SHORT = {"seed": 1, "nodes": 3, "rate": 10, "time_limit": 2}
+STEPS = ["start kill on n1"]
+
+every_revision = pytest.mark.parametrize("revision", range(FIRST, LATEST + 1))
+
+
+@pytest.mark.parametrize(
+    ("options", "of_run", "of_marker"),
+    [
+        ({"env": "sim"}, FIRST, FIRST),
+        ({"env": "sim", "nemesis": "all"}, FIRST, FIRST),
+        ({"env": "sim", "nemesis": "explore"}, LATEST, CLOSING_AUDIT),
+        ({"env": "sim", "system": PROGRAM}, LATEST, CLOSING_AUDIT),
+        ({"env": "docker"}, LATEST, LATEST),
+        ({"env": "vm"}, LATEST, LATEST),
+    ],
+)
+def test_the_default_depends_on_what_runs_and_who_asks(options, of_run, of_marker):
+    assert define(Options(**options), 1).revision_number == of_run
+    assert define_case(seed=1, **options).revision_number == of_marker
+
+
+@pytest.mark.parametrize(
+    ("options", "stored"),
+    [
+        ({"env": "local", "scenario": STEPS}, LATEST),
+        ({"env": "local", "schedule": []}, LATEST),
+        ({"env": "local", "operations": []}, UNSET),
+        ({"env": "local", "operations": [], "nemesis": "membership"}, EPISODES),
+        ({"system": PROGRAM, "operations": []}, UNSET),
+    ],
+)
+def test_only_explicit_operations_keep_a_scripted_test_as_it_was(options, stored):
+    assert define_case(seed=1, **options).behaviour_revision == stored
+
+
+@pytest.mark.parametrize("stated", [0, LATEST + 1, True, 3.0, "3"])
+def test_an_unknown_revision_is_refused(stated):
+    with pytest.raises(UsageError, match=f"must be a whole number from 1 to {LATEST}"):
+        define_case(seed=1, revision=stated)
+
+
+@every_revision
+@pytest.mark.parametrize(("nemesis", "default"), [("all", FIRST), ("explore", LATEST)])
+def test_the_command_states_a_revision_that_differs_but_keeps_its_cell(nemesis, default, revision):
+    test = define_case(seed=1, nemesis=nemesis, revision=revision)
+    command = format_command(test)
+    assert (f"--revision {revision}" in command) == (revision != default)
+    cell, _ = parse_run_command(format_command(test.with_revision(default)))
+    assert parse_run_command(command) == (cell, 1)
+
+
+def test_the_command_of_a_simulation_repeats_its_digest(tmp_path):
+    results = simulate(nemesis="explore:elections", revision=FIRST, **SHORT).results
+    _, *arguments = shlex.split(results.command)
+    done = run_forked(*arguments, "--json", cwd=tmp_path)
+    assert json.loads(done.stdout)["digest"] == results.digest
+
+
+def test_the_command_that_an_earlier_release_stored_gets_its_revision(tmp_path):
+    run = run_case(define_case(nemesis="explore:elections", revision=EPISODES, **SHORT), tmp_path)
+    assert load_results(run.directory).command == run.results.command
+    file = run.directory / "results.json"
+    file.write_text(file.read_text().replace(" --revision 2", ""))
+    assert load_results(run.directory).command.endswith("--seed 1 --revision 2")
+
+
+@every_revision
+@pytest.mark.parametrize("options", [{}, {"nemesis": "explore"}, {"system": PROGRAM}, {"operations": []}])
+def test_an_exported_simulation_keeps_its_revision(options, revision, tmp_path):
+    test = define_case(seed=1, revision=revision, **options)
+    file = tmp_path / "exported.py"
+    file.write_text(render_simulated_test(build_artefact(test, None, ()), Path.cwd()))
+    (function,) = (value for name, value in runpy.run_path(str(file)).items() if name.startswith("test_"))
+    keywords = dict(function.pytestmark[0].kwargs)
+    (seed,) = keywords.pop("seeds")
+    assert define_case(seed=seed, **keywords).revision_number == revision
+
+
+@every_revision
+@pytest.mark.parametrize(("recorded", "replayed"), [("sim", "docker"), ("docker", "sim")])
+def test_a_replay_elsewhere_keeps_its_revision(recorded, replayed, revision):
+    artefact = build_artefact(define_case(seed=1, env=recorded, revision=revision), None, ())
+    assert build_replay_test(artefact, replayed, 0).revision_number == revision
+
+
+@every_revision
+def test_a_scenario_file_keeps_its_revision_unless_another_is_stated(revision, tmp_path):
+    file = tmp_path / "scenario.toml"
+    file.write_text(format_scenario(define_case(seed=1, env="local", scenario=STEPS, revision=revision), []))
+    assert define_case(seed=1, scenario=file).revision_number == revision
+    assert define_case(seed=1, scenario=file, revision=EPISODES).revision_number == EPISODES
