@@ -31,6 +31,7 @@ BENCHMARKS = ROOT / "benchmarks"
         "raft_recovery.py restart --count 100",
         "shrink.py --mutant C1 --time-limit 2 --budget 3600",  # it ends when nothing more can be removed
         "repeats.py --seeds 1 --time-limit 2",
+        "sensitivity.py --workload set --defect none --defect lost-tail --jobs 1 --json",
         "transactions.py --transactions 2000 --repeat 1",
         "simulator.py --seconds 1 --seeds 1 --repeat 1",
     ],
