@@ -58,7 +58,7 @@ class RunObservations(msgspec.Struct):
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
     - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
     - `successes`: where each kind of operation has succeeded; None without audits.
-    - `probe_spans`: the indexes of the events of probes.
+    - `probe_spans`: the indexes of the events of probes. `untoured_keys`: for how many `run.tour` had no time.
     - `audit`: what the last final phase looked at. `lag` and `replica_difference` are what it saw of the replicas.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `unused`: the faults that act on something that the nodes have never used, with the evidence of that.
@@ -98,6 +98,7 @@ class RunObservations(msgspec.Struct):
     final_end_ns: int = 0
     successes: SuccessTable | None = None
     probe_spans: list[range] = []
+    untoured_keys: int = 0
     audit: Audit | None = None
     lag: Lag | None = None
     replica_difference: str | None = None

@@ -4,24 +4,20 @@
     main phase         the workload keeps what a fault may have harmed (`workloads.retirement`)
     final phase        `Auditor` probes again (`run.probes`), and reads every key through every node (`run.replicas`)
 
-`checks.audit` sums up what was looked at.
+Keys that cannot be read without changing them take a `run.tour` instead. `checks.audit` sums up what was looked at.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
 
-from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.definition.revisions import RETIRED_KEYS
 from splitbrain.harness.run.actors import Actors
 from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.probes import Probes
 from splitbrain.harness.run.replicas import ReplicaReads
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.workloads.auditable import Auditable, NoSuccess
-
-_WARM_UP_ATTEMPTS = 3
+from splitbrain.harness.workloads.auditable import Auditable
 
 
 async def survey(session: Session, actors: Actors) -> None:
@@ -31,38 +27,9 @@ async def survey(session: Session, actors: Actors) -> None:
     if workload is None or not test.has_revision(RETIRED_KEYS) or not actors.faults:
         return
     clients = NodeClients(session, actors.driver, actors.workers)
-    with _probing(session):
+    with session.probing():
         await Probes(session, workload, clients, test.client_nodes).survey()
     session.skip_used_keys()
-
-
-async def warm_up(session: Session, clients: NodeClients) -> None:
-    """Let each client meet the errors that faults have left for it, on a key where they explain no loss."""
-    workload = session.audited_workload
-    if workload is None or not session.pace.retires_keys or not session.cluster.ledger.change_count:
-        return
-    operation = workload.build_warm_up(next(session.generate_unused_keys()))
-    if operation is None:
-        return
-    deadline_s = clients.now_s() + session.test.operation_timeout_s
-
-    async def repeat_until_answered(thread: int) -> None:
-        for _ in range(_WARM_UP_ATTEMPTS):
-            try:
-                completion = await clients.perform(thread, operation)
-            except NoSuccess as failure:
-                completion = failure.completion
-            if is_answer(completion) or clients.now_s() >= deadline_s:
-                return
-
-    await clients.on_all(range(session.test.concurrency), repeat_until_answered)
-
-
-@contextmanager
-def _probing(session: Session) -> Iterator[None]:
-    first_index = len(session.recorder)
-    yield
-    session.observations.probe_spans.append(range(first_index, len(session.recorder)))
 
 
 class Auditor:
@@ -90,7 +57,7 @@ class Auditor:
         """Probe each kind of operation. If one fails, return any reason why the cluster may not be to blame."""
         test = self._session.test
         probes = Probes(self._session, self._workload, self._clients, self._nodes)
-        with _probing(self._session):
+        with self._session.probing():
             self._observations.unrecovered = await probes.confirm(self._healed_index, self._has_exit)
         self.unconfirmed += probes.unconfirmed
 

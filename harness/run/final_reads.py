@@ -25,10 +25,11 @@ from splitbrain.harness.generator import After, EachProcess, Generator, Template
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.run.audit import Auditor, warm_up
+from splitbrain.harness.run.audit import Auditor
 from splitbrain.harness.run.driver import Driver, Worker
 from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.session import Session
+from splitbrain.harness.run.tour import tour_keys, warm_up
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.workloads.base import CatchesUp
@@ -152,7 +153,8 @@ class FinalReads:
     def _record_summary(self, healed_index: int) -> None:
         audit = summarize_audit(self._test, self._workload, self._recorder.peek(healed_index))
         if self._auditor is not None:
-            audit = replace(audit, left_out=self._auditor.left_out, unconfirmed=self._auditor.unconfirmed)
+            left_out = self._auditor.left_out + self._observations.untoured_keys
+            audit = replace(audit, left_out=left_out, unconfirmed=self._auditor.unconfirmed)
         elif self._test.has_revision(CLOSING_AUDIT) and self._session.audited_workload is None:
             audit = replace(audit, unconfirmed=[_NOT_AUDITED])
         self._observations.audit = audit
@@ -167,12 +169,18 @@ class FinalReads:
         exit_count = len(cluster.exits.seen)
         healed_index = len(self._recorder)
 
-        await warm_up(self._session, self._clients)
+        answering = await warm_up(self._session, self._clients)
+        if answering and observations.unrecovered is None:
+            tour_began_ns = self._now_ns()
+            observations.untoured_keys += await tour_keys(self._session, self._clients, answering)
+            deadline_ns += self._now_ns() - tour_began_ns
         observations.unserved = await self.request_all_keys(deadline_ns)
         observations.final_end_ns = self._now_ns()
         if observations.unrecovered is not None:
             return []
         if not observations.unserved and cluster.environment.policy.watches_exits:
+            if self._pace.retires_keys:  # the many keys may have used up the time
+                deadline_ns = max(deadline_ns, self._now_ns() + self._grace_ns)
             observations.unrecovered = await self._ask_every_node(began_ns, deadline_ns, exit_count)
 
         if not (observations.unserved or observations.unrecovered):

@@ -31,7 +31,9 @@ _RECONNECT_PERIOD = 3
 """One attempt in this many has a new client. The others show whether it works once it has settled."""
 
 
-class _FreshKey(Struct, frozen=True):
+class ProbedKey(Struct, frozen=True):
+    """A key, with values that it has never had."""
+
     number: int
     values: Iterator[int]
 
@@ -135,7 +137,7 @@ class Probes:
                 if attempt % _RECONNECT_PERIOD == 1:
                     clients.reconnect(clients.list_threads(node)[0])
                 try:
-                    await self._probe(kind, node, self._create_key(), attempt % 2 == 1, waited_s)
+                    await self.probe(kind, node, self._create_key(), attempt % 2 == 1, waited_s)
                 except NoSuccess as failure:
                     if self._workload.find_kind(failure.completion) == kind:
                         errors[node] = str(failure)
@@ -209,15 +211,13 @@ class Probes:
                 if node in self._session.successes.list_nodes(kind, first_index) or self._clients.now_s() >= deadline_s:
                     continue
                 try:
-                    await self._probe(
-                        kind, node, read_key if kind == self._workload.read_kind else key, prepares_itself
-                    )
+                    await self.probe(kind, node, read_key if kind == self._workload.read_kind else key, prepares_itself)
                 except NoSuccess:
                     key = self._create_key()
 
         await self._clients.on_all(list(plan), probe_node)
 
-    async def _probe(self, kind: str, node: Node, key: _FreshKey, prepares_itself: bool, waited_s: float = 0) -> None:
+    async def probe(self, kind: str, node: Node, key: ProbedKey, prepares_itself: bool, waited_s: float = 0) -> None:
         """Probe the kind at the node. Raises `NoSuccess`.
 
         The key of a shard can be prepared only by the node itself, and that of a follower only by the leader. The
@@ -236,6 +236,6 @@ class Probes:
         probe = _Probe(kind, key.number, thread, key.values, clients, choose_thread, clients.now_s(), patience_s)
         await self._workload.run_probe(probe)
 
-    def _create_key(self) -> _FreshKey:
+    def _create_key(self) -> ProbedKey:
         number = next(self._keys)
-        return _FreshKey(number, count(find_first_value(number) + 1))
+        return ProbedKey(number, count(find_first_value(number) + 1))

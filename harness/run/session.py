@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from random import Random
 
 from msgspec.structs import replace
@@ -122,6 +123,13 @@ class Session:
         if table.length < len(self.recorder):
             table.extend(self.recorder.peek(table.length))
         return table
+
+    @contextmanager
+    def probing(self) -> Iterator[None]:
+        """Record that the operations within this block are probes, and not those of the workload's generators."""
+        first_index = len(self.recorder)
+        yield
+        self.observations.probe_spans.append(range(first_index, len(self.recorder)))
 
     def note_beginning(self) -> None:
         """Note that the schedule of faults and operations begins now, unless the first start had a crash."""

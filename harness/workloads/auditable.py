@@ -58,6 +58,10 @@ class Auditable(Workload):
 
     read_kind: ClassVar[str | None] = "read"
     """The kind of operation that `read_state` uses. None if no operation shows a key without changing it."""
+    warm_up: ClassVar[Template | None] = None
+    """If the final operations are updates, one that does nothing to an unused key. Each client performs it first,
+    since an operation on a connection that a fault has broken is indeterminate, and so could explain a loss.
+    """
     checks_last_read: ClassVar[bool] = False
     """Whether `check` finds a violation if the last read of a key lags. Otherwise the audit has to report that."""
 
@@ -82,13 +86,6 @@ class Auditable(Workload):
         """Perform an operation of the probe's kind, such that it must succeed. Raises `NoSuccess`."""
         value = None if probe.kind == self.read_kind else probe.new_value()
         await probe.perform(Template(probe.kind, probe.key, value))
-
-    def build_warm_up(self, unused_key: int) -> Template | None:
-        """Return a harmless operation, if the final operations are updates. Each client performs it before them.
-
-        The first operation on a connection that a fault has broken is indeterminate, and so could explain a loss.
-        """
-        return None
 
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
         """Return what a node has under the key. `earlier` is its last answer, or None. Raises `NoSuccess`."""

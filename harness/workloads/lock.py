@@ -38,6 +38,7 @@ class Lock(ObjectWorkload, Auditable):
     unit = "lock"
     is_prefix_closed = is_repeatable = is_auditable = True
     read_kind = None
+    warm_up = Template("release", value="client 0")
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
         return random.choice(["acquire", "release"]), _owner(thread)
@@ -49,9 +50,6 @@ class Lock(ObjectWorkload, Auditable):
     async def run_probe(self, probe: Probe) -> None:
         for f in ("acquire", "release"):
             await probe.perform(Template(f, probe.key, _owner(probe.thread)))
-
-    def build_warm_up(self, unused_key: int) -> Template:
-        return Template("release", unused_key, _owner(0))
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         """Return operations in which every owner releases each lock, and then the first owner acquires it."""
