@@ -39,6 +39,8 @@ _NON_STALL_ERRORS = (CONTENDED, "session_expired", "unreachable")
 nodes that are starting.
 """
 
+DEAF_NODE_RULE = "the clients of a node no longer succeed"
+
 _RECOVERY_HINT = f"If it needs longer, raise {describe_setting('recovery_timeout')}."
 _MAX_PRINTED_KEYS = 5
 _UNCAUGHT_EXCEPTION = 1

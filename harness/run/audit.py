@@ -4,15 +4,16 @@
     main phase         the workload keeps what a fault may have harmed (`workloads.retirement`)
     final phase        `Auditor` probes again (`run.probes`), and reads every key through every node (`run.replicas`)
 
-Keys that cannot be read without changing them take a `run.tour` instead. `checks.audit` sums up what was looked at.
+Keys that cannot be read without changing them take a `run.tour` instead.
+`checks.audit` sums up what was looked at.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-
 from splitbrain.harness.definition.revisions import RETIRED_KEYS
 from splitbrain.harness.run.actors import Actors
+from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations, poll_exits
 from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.probes import Probes
 from splitbrain.harness.run.replicas import ReplicaReads
@@ -33,44 +34,62 @@ async def survey(session: Session, actors: Actors) -> None:
 
 
 class Auditor:
-    """The audit of one final phase. Its steps record failures in the observations, and give up if a node exits."""
+    """The audit of the final phase that begins now. It gives up once there are more exits than `exit_count`."""
 
     def __init__(
-        self,
-        session: Session,
-        workload: Auditable,
-        clients: NodeClients,
-        healed_index: int,
-        has_exit: Callable[[], Awaitable[bool]],
+        self, session: Session, workload: Auditable, driver: Driver, clients: NodeClients, exit_count: int
     ) -> None:
         self.left_out = 0
         self.unconfirmed: list[str] = []
         self._session = session
         self._observations = session.observations
         self._workload = workload
+        self._driver = driver
         self._clients = clients
-        self._healed_index = healed_index
-        self._has_exit = has_exit
+        self._exit_count = exit_count
+        self._healed_index = len(session.recorder)
         self._nodes = [node for node in session.test.client_nodes if node not in session.observations.absent]
 
-    async def probe(self) -> str | None:
-        """Probe each kind of operation. If one fails, return any reason why the cluster may not be to blame."""
-        test = self._session.test
-        probes = Probes(self._session, self._workload, self._clients, self._nodes)
-        with self._session.probing():
-            self._observations.unrecovered = await probes.confirm(self._healed_index, self._has_exit)
+    async def run(self) -> None:
+        """Probe each kind of operation, read every key through every node, and record failures in the observations."""
+        session = self._session
+        observations = self._observations
+        began_ns = session.environment.now_ns()
+        has_failed_probe = observations.unrecovered is None and not await self._probe()
+        await self._read_replicas()
+        observations.final_end_ns = session.environment.now_ns()
+
+        if unasked := [node for node in session.test.nodes if node not in session.test.client_nodes]:
+            gap = f"no client belongs to {', '.join(unasked)}; use --concurrency 1n or more"
+            self.unconfirmed.append(gap)
+            may_need_leader = session.successes.kinds != session.successes.shared_kinds
+            if has_failed_probe and may_need_leader:
+                session.cluster.ledger.doubt_recovery(gap, began_ns)
+
+    async def _probe(self) -> bool:
+        """Return whether no kind of operation has failed."""
+        session = self._session
+        observations = self._observations
+        on_probed_keys = FinalOperations(session, self._driver, first_event=len(session.recorder))
+        probes = Probes(session, self._workload, self._clients, self._nodes)
+        with session.probing():
+            observations.unrecovered = await probes.confirm(self._healed_index, self._has_exit)
         self.unconfirmed += probes.unconfirmed
 
-        unasked = [node for node in test.nodes if node not in test.client_nodes]
-        if not unasked:
-            return None
-        gap = f"no client belongs to {', '.join(unasked)}; use --concurrency 1n or more"
-        self.unconfirmed.append(gap)
-        table = self._session.successes
-        may_need_leader = table.kinds != table.shared_kinds
-        return gap if self._observations.unrecovered and may_need_leader else None
+        # Like all keys, those of probes need their final operations before the history can be valid.
+        if observations.unrecovered is not None:
+            await on_probed_keys.request_all_keys(ONE_ATTEMPT)
+            return False
+        limit_s = session.test.recovery_limit_s
+        observations.unserved = await on_probed_keys.request_all_keys(session.environment.now_ns() + int(limit_s * 1e9))
+        if not observations.unserved:
+            await on_probed_keys.catch_up(limit_s, self._exit_count)
+        return True
 
-    async def read_replicas(self) -> None:
+    async def _has_exit(self) -> bool:
+        return bool(await poll_exits(self._session.cluster, self._exit_count))
+
+    async def _read_replicas(self) -> None:
         """Read every key through every node, unless that would change the key."""
         session = self._session
         observations = self._observations

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.coverage import describe_last_error
+from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.node_clients import NodeClients
@@ -76,6 +77,7 @@ class Probes:
         self._keys = session.generate_unused_keys()
         self._first_index = len(session.recorder)
         self._reads_since_index = self._first_index
+        self._healed_ns = session.environment.now_ns()
 
     # -- before the faults
 
@@ -105,6 +107,9 @@ class Probes:
         The reads since `healed_index` count as well, since they needed no preparation.
         """
         self._reads_since_index = healed_index
+        self._healed_ns = min(
+            (event.time for event in self._session.recorder.peek(healed_index)), default=self._healed_ns
+        )
         kinds = self._workload.list_kinds()
         plan: dict[Node, list[str]] = {node: [] for node in self._nodes}
         for kind in kinds:
@@ -165,6 +170,11 @@ class Probes:
         witness = next(node for node in self._list_owing(kind) if node in errors)
         last_error = describe_last_error(short(errors[witness]), self._session.test.operation_timeout_s)
         message = f"{kind} succeeded before, but no longer does at {', '.join(failed)}; {last_error}"
+        served_ns = self._session.cluster.served_ns
+        is_deaf = all(served_ns.get(node, -1) < self._healed_ns for node in failed)
+        if is_deaf:
+            message = f"the clients of {', '.join(failed)} succeeded before the faults, but no longer do; {last_error}"
+            return Problem(message, DEAF_NODE_RULE)
         if self._list_succeeded(kind):
             return Problem(message, f"{kind} no longer succeeds at a node")
         if not self._has_any_update():

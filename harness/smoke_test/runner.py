@@ -22,7 +22,7 @@ from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageErro
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run.actors import create_driver, create_workers
-from splitbrain.harness.run.final_reads import FinalReads
+from splitbrain.harness.run.final_operations import FinalOperations
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, start_nodes
 from splitbrain.harness.run.session import Session
@@ -178,11 +178,11 @@ class SmokeTest:
         duration_s = min(_COMPETE_S + added_s, _MAX_COMPETE_S)
         await driver.drive(TimeLimit(duration_s, session.workload.generator(pace)))
 
-        final_reads = FinalReads(session, driver, workers)
+        final_operations = FinalOperations(session, driver, first_event=0)
         deadline_ns = session.environment.now_ns() + int(_FINAL_ATTEMPTS * test.operation_timeout_s * 1e9)
-        unserved = await final_reads.request_all_keys(deadline_ns)
+        unserved = await final_operations.request_all_keys(deadline_ns)
         if not unserved:
-            await final_reads.catch_up(test.recovery_limit_s, len(session.cluster.exits.seen))
+            await final_operations.catch_up(test.recovery_limit_s, len(session.cluster.exits.seen))
         for worker in workers:
             worker.close()
         return session.recorder.events()

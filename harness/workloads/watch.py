@@ -208,6 +208,13 @@ class _FinalCall(Struct, frozen=True):
         return self
 
 
+def _choose_pollers(by_key: Sequence[Streams], pace: Pace) -> list[int]:
+    """Return one thread for each node that has served a stream."""
+    polled = {slot.thread for streams in by_key for slot in streams.cursors}
+    first_by_node = {thread % pace.nodes: thread for thread in reversed(range(pace.workers)) if thread in polled}
+    return sorted(first_by_node.values())
+
+
 def _continues_closed_stream(poll: Event, watched: Mapping[object, Key]) -> bool:
     """Return whether the poll gives no revision to start after, although its slot does not watch its key."""
     number, after = poll.value[:2]
@@ -345,6 +352,7 @@ class Watch(Auditable):
         by_key = rebuild_streams(pace)
         if pace.retires_keys:  # the keys of probes may be later than that of the main phase
             by_key.sort(key=lambda streams: any(slot.number != RESTLESS for slot in streams.cursors))
+        pollers = _choose_pollers(by_key, pace)
         for streams in reversed(by_key):
             is_last_key = not generators
             cursors = dict(streams.cursors) if is_last_key else {}
@@ -352,6 +360,8 @@ class Watch(Auditable):
                 restless = Slot(thread, RESTLESS)
                 reads_whole_log = thread in range(pace.nodes)  # one thread for each node
                 cursors[restless] = Cursor(after=0 if reads_whole_log else streams.get(restless).after)
+            if pace.retires_keys and self.read_kind is None:  # only streams can show each node's copy of the key
+                cursors |= {Slot(thread, RESTLESS): Cursor() for thread in pollers}
             generators.append(CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
         # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.
         total_limit_s = 2 * limit_s + len(generators)

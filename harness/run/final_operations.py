@@ -1,0 +1,173 @@
+"""Run the workload's final operations until every key has been served by some node."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Sequence
+from functools import partial
+from itertools import cycle, repeat
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Event, Key
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.generator import Generator, Thread, Until
+from splitbrain.harness.generator.combinators import OnThreads, Step
+from splitbrain.harness.generator.context import PENDING, Context
+from splitbrain.harness.nemesis.history import recorded_faults
+from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.session import Session
+from splitbrain.harness.workloads.base import CatchesUp
+from splitbrain.harness.workloads.pace import Pace
+
+_MIN_RETRY_INTERVAL_S = 0.1
+"""The minimum time between attempts to read unserved keys. Without it, a cluster that refuses at once is flooded."""
+
+ONE_ATTEMPT = 0
+"""A deadline that has passed already, so that operations are tried once and not retried."""
+
+_SILENT_TIMEOUTS = 3
+"""An attempt on many keys ends once no client has had an answer for this many operation timeouts."""
+
+_MIN_FRUITLESS_ATTEMPTS = 6
+"""How often the keys that are left are retried even after the deadline, if the cluster answers at all."""
+
+
+async def poll_exits(cluster: Cluster, count: int = 0) -> list[Node]:
+    """Return the nodes that should run, but have exited after the first `count` exits."""
+    if not cluster.environment.policy.watches_exits:
+        return []
+    await cluster.exits.poll()
+    exited = {node_exit.node for node_exit in cluster.exits.seen[count:]}
+    return [node for node in cluster.list_required() if node in exited]
+
+
+class FinalOperations:
+    """The final operations on the keys that the history has from the index `first_event` on."""
+
+    def __init__(self, session: Session, driver: Driver, first_event: int) -> None:
+        self._driver = driver
+        self._test = session.test
+        self._cluster = session.cluster
+        self._recorder = session.recorder
+        self._workload = session.workload
+        self._pace = session.pace
+        self._first_event = first_event
+        self._began_ns = self._now_ns()
+
+    async def request_all_keys(self, deadline_ns: int) -> Sequence[Key]:
+        """Run the final operations on every key, until the deadline or a node's exit. Return the unserved keys."""
+        recorder = self._recorder
+        workload = self._workload
+        exit_count = len(self._cluster.exits.seen)
+        keys = self.list_keys()
+        first_index = len(recorder.events())
+        unserved: Sequence[Key] = keys
+        choices = self._choose_threads_by_answers() if self._pace.retires_keys else self._choose_threads()
+        fruitless = 0
+        while unserved:
+            began_ns = self._now_ns()
+            asked = unserved
+            await self.request(asked, next(choices))
+            unserved = workload.unserved(keys, recorder.events(first_index))
+            fruitless = fruitless + 1 if len(unserved) >= len(asked) else 0
+
+            is_over = self._now_ns() >= deadline_ns and not self._deserves_more_time(deadline_ns, fruitless)
+            if is_over or (unserved and await poll_exits(self._cluster, exit_count)):
+                return workload.starved(keys, recorder.events(first_index))
+            if unserved and (fruitless or not self._pace.retires_keys):
+                await self.pause_since(began_ns)
+        return unserved
+
+    def _deserves_more_time(self, deadline_ns: int, fruitless: int) -> bool:
+        """Return whether to go on after the deadline. The cluster is not to blame if many keys take long."""
+        if not self._pace.retires_keys or deadline_ns == ONE_ATTEMPT:
+            return False
+        return fruitless < _MIN_FRUITLESS_ATTEMPTS and bool(self._list_answering_nodes())
+
+    def _choose_threads(self) -> Iterator[Collection[int] | None]:
+        """Yield the threads for each attempt, or None for all."""
+        working = set(self._test.client_nodes).difference(self._cluster.ledger.list_excused(RECOVERY))
+        if working and len(working) < len(self._test.client_nodes):
+            # An excused node need not answer. But a custom workload may need all clients, so attempts alternate.
+            return cycle([self.list_threads(working), None])
+        return repeat(None)
+
+    def _choose_threads_by_answers(self) -> Iterator[Collection[int] | None]:
+        """Yield the threads for each attempt, so that neither followers nor contention can make all of them fail."""
+        for turn, usual in enumerate(self._choose_threads()):
+            if answering := self._list_answering_nodes():
+                yield self.list_threads(answering)
+                yield self.list_threads([answering[turn % len(answering)]])[-1:]
+            yield usual
+
+    def _list_answering_nodes(self) -> list[Node]:
+        return [node for node, served_ns in self._cluster.served_ns.items() if served_ns >= self._began_ns]
+
+    async def request(self, keys: Sequence[Key], threads: Collection[int] | None) -> None:
+        """Run the final operations on these keys once, on these threads or on all."""
+        generator = self._workload.final_generator(keys, self._build_pace())
+        if self._pace.retires_keys:
+            generator = Until(partial(self._has_fallen_silent, self._now_ns()), generator)
+        await self._driver.drive(generator if threads is None else _restrict(generator, threads))
+
+    def _has_fallen_silent(self, since_ns: int) -> bool:
+        latest_ns = max([since_ns, *self._cluster.served_ns.values()])
+        return self._now_ns() - latest_ns >= _SILENT_TIMEOUTS * self._test.operation_timeout_s * 1e9
+
+    async def catch_up(self, limit_s: float, exit_count: int) -> None:
+        """Let reads that may lag catch up, while the system has no excuse: no fault is active, and no node exits."""
+        workload = self._workload
+        cluster = self._cluster
+        if not isinstance(workload, CatchesUp) or any(f.undo_error for f in recorded_faults(self._recorder.events())):
+            return
+
+        def has_exit() -> bool:
+            return any(node_exit.node in required for node_exit in cluster.exits.seen[exit_count:])
+
+        required = cluster.list_required()
+        present = set(self._test.client_nodes).difference(cluster.damaged.absent)
+        generator = workload.catch_up_generator(self._build_pace(), limit_s)
+        await self._driver.drive(Until(has_exit, _restrict(generator, self.list_threads(present))))
+
+    def list_threads(self, nodes: Collection[Node]) -> list[int]:
+        return [thread for thread in range(self._test.concurrency) if self._test.find_node(thread) in nodes]
+
+    def list_keys(self) -> list[Key]:
+        return self._workload.keys(self._recorder.events(self._first_event))
+
+    async def pause_since(self, began_ns: int) -> None:
+        if (early_ns := began_ns + int(_MIN_RETRY_INTERVAL_S * 1e9) - self._now_ns()) > 0:
+            await self._cluster.environment.sleep(early_ns / 1e9)
+
+    def _build_pace(self) -> Pace:
+        rate = math.inf if self._pace.retires_keys else self._pace.rate
+        return replace(self._pace, rate=rate, events=self._recorder.peek(self._first_event))
+
+    def _now_ns(self) -> int:
+        return self._cluster.environment.now_ns()
+
+
+def _restrict(generator: Generator, threads: Collection[Thread]) -> Generator:
+    return OnThreads("clients", threads.__contains__, _WhilePossible(generator))
+
+
+class _WhilePossible(msgspec.Struct, frozen=True):
+    """Runs a generator until it waits for threads that it does not have, as that of a custom workload may."""
+
+    generator: Generator
+
+    def next(self, context: Context) -> Step | None:
+        step = self.generator.next(context)
+        if step is None:
+            return None
+        operation, rest = step
+        if operation is PENDING and not context.busy:  # no thread is busy, so the wait would never end
+            return None
+        return operation, _WhilePossible(rest)
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return _WhilePossible(self.generator.update(context, event))
