@@ -32,7 +32,7 @@ _RECONNECT_PERIOD = 3
 """One attempt in this many has a new client. The others show whether it works once it has settled."""
 
 
-class ProbedKey(Struct, frozen=True):
+class _FreshKey(Struct, frozen=True):
     """A key, with values that it has never had."""
 
     number: int
@@ -142,7 +142,7 @@ class Probes:
                 if attempt % _RECONNECT_PERIOD == 1:
                     clients.reconnect(clients.list_threads(node)[0])
                 try:
-                    await self.probe(kind, node, self._create_key(), attempt % 2 == 1, waited_s)
+                    await self._probe(kind, node, self._create_key(), attempt % 2 == 1, waited_s)
                 except NoSuccess as failure:
                     if self._workload.find_kind(failure.completion) == kind:
                         errors[node] = str(failure)
@@ -221,13 +221,15 @@ class Probes:
                 if node in self._session.successes.list_nodes(kind, first_index) or self._clients.now_s() >= deadline_s:
                     continue
                 try:
-                    await self.probe(kind, node, read_key if kind == self._workload.read_kind else key, prepares_itself)
+                    await self._probe(
+                        kind, node, read_key if kind == self._workload.read_kind else key, prepares_itself
+                    )
                 except NoSuccess:
                     key = self._create_key()
 
         await self._clients.on_all(list(plan), probe_node)
 
-    async def probe(self, kind: str, node: Node, key: ProbedKey, prepares_itself: bool, waited_s: float = 0) -> None:
+    async def _probe(self, kind: str, node: Node, key: _FreshKey, prepares_itself: bool, waited_s: float = 0) -> None:
         """Probe the kind at the node. Raises `NoSuccess`.
 
         The key of a shard can be prepared only by the node itself, and that of a follower only by the leader. The
@@ -246,6 +248,6 @@ class Probes:
         probe = _Probe(kind, key.number, thread, key.values, clients, choose_thread, clients.now_s(), patience_s)
         await self._workload.run_probe(probe)
 
-    def _create_key(self) -> ProbedKey:
+    def _create_key(self) -> _FreshKey:
         number = next(self._keys)
-        return ProbedKey(number, count(find_first_value(number) + 1))
+        return _FreshKey(number, count(find_first_value(number) + 1))

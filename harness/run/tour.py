@@ -1,22 +1,21 @@
 """Look at keys that no operation shows without changing them, such as queues and locks.
 
 A queue can be drained only once, so damage to one replica may stay hidden behind the others. Before the drain, each key
-therefore takes a *tour*: the workload's probe runs on it at each node in turn. For a queue, that is an enqueue and a
-dequeue, so every node has to say which element is first.
+therefore takes a *tour*, on which each node in turn has to give a reply that depends on its own copy.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from functools import partial
 from itertools import count
 
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.node_clients import NodeClients
-from splitbrain.harness.run.probes import ProbedKey, Probes
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.workloads.auditable import NoSuccess
+from splitbrain.harness.workloads.auditable import NoSuccess, Stop, Tours
 from splitbrain.harness.workloads.pace import VALUES_PER_KEY, find_first_value
 
 _WARM_UP_ATTEMPTS = 3
@@ -25,12 +24,15 @@ _WARM_UP_ATTEMPTS = 3
 async def warm_up(session: Session, clients: NodeClients) -> list[Node]:
     """Let each client meet the errors that faults have left for it, on a key where they explain no loss.
 
+    The first operation on a connection that a fault has broken is indeterminate, and an indeterminate dequeue excuses
+    a lost element.
+
     Returns the nodes that have answered. There are none if the workload needs no warm-up.
     """
     workload = session.audited_workload
-    if workload is None or workload.warm_up is None or not session.pace.retires_keys:
+    if not isinstance(workload, Tours) or not session.pace.retires_keys:
         return []
-    operation = workload.warm_up._replace(key=next(session.generate_unused_keys()))
+    operation = workload.build_warm_up(next(session.generate_unused_keys()))
     deadline_s = clients.now_s() + session.test.operation_timeout_s
     answering: set[Node] = set()
 
@@ -54,31 +56,38 @@ async def warm_up(session: Session, clients: NodeClients) -> list[Node]:
 async def tour_keys(session: Session, clients: NodeClients, nodes: Sequence[Node]) -> int:
     """Take the keys of the last main phase through the nodes. Return for how many the recovery timeout left no time."""
     workload = session.audited_workload
-    if workload is None or len(nodes) < 2:
+    if not isinstance(workload, Tours) or len(nodes) < 2:
         return 0
     events = session.recorder.peek(session.first_event)
     recent = [event for event in events if event.time > session.observations.final_end_ns]
     keys = {event.key for event in recent if isinstance(event.key, int) and workload.shows_success(event)}
     remaining = deque(sorted(keys, reverse=True))
 
-    probes = Probes(session, workload, clients, nodes)
-    kind = workload.list_kinds()[-1]
     deadline_s = clients.now_s() + session.test.recovery_limit_s
-    failing: set[Node] = set()
+    working = list(nodes)
 
-    async def tour_from(start: int) -> None:
-        while remaining and clients.now_s() < deadline_s:
-            number = remaining.popleft()
-            key = ProbedKey(number, count(find_first_value(number) + VALUES_PER_KEY // 2))  # beyond those in use
-            for node in (*nodes[start:], *nodes[:start]):
-                if node in failing:
-                    continue
-                try:
-                    await probes.probe(kind, node, key, prepares_itself=True)
-                except NoSuccess as failure:
-                    if not is_answer(failure.completion):  # more indeterminate operations would explain more losses
-                        failing.add(node)
+    async def run_tours(lane: int) -> None:
+        while remaining and len(working) > 1 and clients.now_s() < deadline_s:
+            key = remaining.popleft()
+            try:
+                await workload.run_tour(key, _list_stops(clients, key, working, lane))
+            except NoSuccess as failure:
+                # Further indeterminate operations would explain further losses.
+                node = session.test.find_node(failure.completion.process)
+                if node in working:
+                    working.remove(node)
 
     with session.probing():
-        await clients.on_all(range(len(nodes)), tour_from)
-    return len(remaining)
+        await clients.on_all(range(len(nodes)), run_tours)
+    return len(remaining) if len(working) > 1 else 0
+
+
+def _list_stops(clients: NodeClients, key: int, nodes: Sequence[Node], lane: int) -> list[Stop]:
+    """Return the stops of a tour. Concurrent tours have different lanes, and so mostly different threads."""
+    values = count(find_first_value(key) + VALUES_PER_KEY // 2)  # beyond those of the main phase
+    stops = []
+    for node in (*nodes[lane:], *nodes[:lane]):
+        threads = clients.list_threads(node)
+        thread = threads[lane % len(threads)]
+        stops.append(Stop(partial(clients.perform, thread), thread, next(values)))
+    return stops

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.history.display import format_values
@@ -42,6 +42,25 @@ class Probe(Protocol):
         """Pause before asking again for something that is on its way. Return False if it is time to give up."""
 
 
+class Stop(NamedTuple):
+    """A node on the tour of a key: a client's `thread` there, and a `value` that the key has never had."""
+
+    perform: Perform
+    thread: int
+    value: int
+
+
+@runtime_checkable
+class Tours(Protocol):
+    """A workload whose keys can only be looked at by updating them; see `run.tour`."""
+
+    def build_warm_up(self, unused_key: int) -> Template:
+        """Return an operation that does nothing to the key."""
+
+    async def run_tour(self, key: int, stops: Sequence[Stop]) -> None:
+        """Make each node give a reply that depends on its copy of the key. Raises `NoSuccess`."""
+
+
 class Missing(NamedTuple):
     """An acknowledged update that a reply lacks. Unless that `is_certain`, another update may have replaced it."""
 
@@ -58,10 +77,6 @@ class Auditable(Workload):
 
     read_kind: ClassVar[str | None] = "read"
     """The kind of operation that `read_state` uses. None if no operation shows a key without changing it."""
-    warm_up: ClassVar[Template | None] = None
-    """If the final operations are updates, one that does nothing to an unused key. Each client performs it first,
-    since an operation on a connection that a fault has broken is indeterminate, and so could explain a loss.
-    """
     checks_last_read: ClassVar[bool] = False
     """Whether `check` finds a violation if the last read of a key lags. Otherwise the audit has to report that."""
 

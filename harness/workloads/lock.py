@@ -16,12 +16,12 @@ from splitbrain.checkers import check, models
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import Event, History, Key
 from splitbrain.checkers.result import Result
-from splitbrain.harness.clients.base import Client, Indefinite
+from splitbrain.harness.clients.base import Client, Indefinite, is_answer
 from splitbrain.harness.generator import Generator, Stagger, clients, operations, phases
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.workloads.auditable import Auditable, Probe
+from splitbrain.harness.workloads.auditable import Auditable, NoSuccess, Probe, Stop
 from splitbrain.harness.workloads.objects import ObjectWorkload
 from splitbrain.harness.workloads.pace import Pace
 from splitbrain.harness.workloads.retirement import KeyUse, retire_keys
@@ -38,18 +38,30 @@ class Lock(ObjectWorkload, Auditable):
     unit = "lock"
     is_prefix_closed = is_repeatable = is_auditable = True
     read_kind = None
-    warm_up = Template("release", value="client 0")
 
     def choose(self, random: Random, thread: Thread, number: int) -> tuple[str, object]:
         return random.choice(["acquire", "release"]), _owner(thread)
 
     def generator(self, pace: Pace) -> Generator:
         generate = partial(self._generate_for_key, pace)
-        return retire_keys(pace, KeyUse(generate, first_update="acquire", read=None, fears_doubt=True))
+        return retire_keys(pace, KeyUse(generate, single_update="acquire", read=None, fears_doubt=True))
 
     async def run_probe(self, probe: Probe) -> None:
         for f in ("acquire", "release"):
             await probe.perform(Template(f, probe.key, _owner(probe.thread)))
+
+    def build_warm_up(self, unused_key: int) -> Template:
+        return Template("release", unused_key, _owner(0))
+
+    async def run_tour(self, key: int, stops: Sequence[Stop]) -> None:
+        """Try to acquire the lock at each node. One that has forgotten its holder or its token gives that away."""
+        for stop in stops:
+            try:
+                for f in ("acquire", "release"):
+                    await stop.perform(Template(f, key, _owner(stop.thread)))
+            except NoSuccess as failure:
+                if not is_answer(failure.completion):
+                    raise
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
         """Return operations in which every owner releases each lock, and then the first owner acquires it."""

@@ -57,8 +57,8 @@ class KeyUse(Struct, frozen=True):
 
     generator: Callable[[int], Generator]
     """Returns the endless operations on a key. They must be ready whenever a thread is free."""
-    first_update: str | None = None
-    """The operation that leaves something to lose in a new key, if not all updates do."""
+    single_update: str | None = None
+    """The operation that leaves something to lose, if not all updates do. Only busy keys get the others."""
     read: str | None = "read"
     fears_doubt: bool = False
     """Whether an indeterminate update could explain the loss of a later one."""
@@ -190,8 +190,8 @@ class _GroupKeys:
 
     def _suits(self, operation: Event, key: _Key) -> bool:
         """Return whether the operation can be the key's next update."""
-        if self._use.first_update is not None and key.role is not _Role.BUSY and not key.updates:
-            return operation.f == self._use.first_update
+        if self._use.single_update is not None and key.role is not _Role.BUSY:
+            return operation.f == self._use.single_update
         return operation.f != self._use.read
 
     def _note_update(self, key: _Key, completion: Event) -> None:

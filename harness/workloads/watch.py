@@ -326,7 +326,9 @@ class Watch(Auditable):
     def generator(self, pace: Pace) -> Generator:
         names = _Names()
         if pace.disruptions is not None and "watch" not in self.calls:
-            use = KeyUse(lambda key: _Traffic(self, 0, Streams(key)), first_update="put", read="scan", fears_doubt=True)
+            use = KeyUse(
+                lambda key: _Traffic(self, 0, Streams(key)), single_update="put", read="scan", fears_doubt=True
+            )
             return retire_keys(pace, use)
         if pace.disruptions is not None and "scan" in self.calls:
             names = _Names(tuple(_NAMES[1:]), pace.disruptions, pace.disruptions.change_count)
