@@ -20,6 +20,7 @@ from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.workloads.auditable import Auditable, NoSuccess
+from splitbrain.harness.workloads.base import HasStreamReads
 from splitbrain.harness.workloads.pace import find_first_value
 
 _SURVEY_LIMIT_S = 1.0
@@ -74,6 +75,7 @@ class Probes:
         self._workload = workload
         self._clients = clients
         self._nodes = nodes
+        self._stream_reads = workload.stream_reads if isinstance(workload, HasStreamReads) else ()
         self._keys = session.generate_unused_keys()
         self._first_index = len(session.recorder)
         self._reads_since_index = self._first_index
@@ -186,8 +188,12 @@ class Probes:
         return any(self._list_succeeded(kind) for kind in workload.list_kinds() if kind not in workload.reads)
 
     def _list_succeeded(self, kind: str) -> list[Node]:
-        since_index = self._reads_since_index if kind == self._workload.read_kind else self._first_index
+        since_index = self._reads_since_index if self._is_plain_read(kind) else self._first_index
         return self._session.successes.list_nodes(kind, since_index)
+
+    def _is_plain_read(self, kind: str) -> bool:
+        """Return whether the kind reads any key without preparation. A stream has to deliver something new."""
+        return kind == self._workload.read_kind and kind not in self._stream_reads
 
     def _list_required(self, kind: str) -> list[Node]:
         """Return the nodes at each of which the kind must succeed. There are none if any one node suffices."""
@@ -221,9 +227,7 @@ class Probes:
                 if node in self._session.successes.list_nodes(kind, first_index) or self._clients.now_s() >= deadline_s:
                     continue
                 try:
-                    await self._probe(
-                        kind, node, read_key if kind == self._workload.read_kind else key, prepares_itself
-                    )
+                    await self._probe(kind, node, read_key if self._is_plain_read(kind) else key, prepares_itself)
                 except NoSuccess:
                     key = self._create_key()
 

@@ -362,7 +362,7 @@ class Watch(Auditable):
                 restless = Slot(thread, RESTLESS)
                 reads_whole_log = thread in range(pace.nodes)  # one thread for each node
                 cursors[restless] = Cursor(after=0 if reads_whole_log else streams.get(restless).after)
-            if pace.retires_keys and self.read_kind is None:  # only streams can show each node's copy of the key
+            if pace.retires_keys and "scan" not in self.calls:  # only streams can show each node's copy of the key
                 cursors |= {Slot(thread, RESTLESS): Cursor() for thread in pollers}
             generators.append(CatchUp(replace(streams, cursors=cursors), int(limit_s * 1e9)))
         # The phase must outlast `limit_s`, after which a stream that has stalled gets its final watch.
@@ -477,4 +477,9 @@ class Feed(Watch):
     calls = ("put", "delete", "watch")
     relaxations = (REDELIVERS,)
     is_auditable = True
-    read_kind = None  # its streams read each node's whole log as they catch up
+    read_kind = "watch"
+
+    async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
+        """Only see that the node serves the key. Streams have read each node's whole log as they caught up."""
+        await _perform_on_any_client(perform, Template("watch", key, [RESTLESS, 0]))
+        return None
