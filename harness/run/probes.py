@@ -227,7 +227,9 @@ class Probes:
                 if node in self._session.successes.list_nodes(kind, first_index) or self._clients.now_s() >= deadline_s:
                     continue
                 try:
-                    await self._probe(kind, node, read_key if self._is_plain_read(kind) else key, prepares_itself)
+                    await self._probe(
+                        kind, node, read_key if kind == self._workload.read_kind else key, prepares_itself
+                    )
                 except NoSuccess:
                     key = self._create_key()
 

@@ -117,8 +117,7 @@ def list_before_faults(run):
 
 
 def find_node(run, event):
-    thread = event.process % run.test.concurrency
-    return run.test.nodes[thread % len(run.test.nodes)]
+    return run.test.find_node(event.process)
 
 
 # -- what a pass says
@@ -224,15 +223,18 @@ def test_a_node_that_refuses_a_kind_of_operation_has_not_recovered(run_store, wo
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("workload", "ailment", "kinds"),
-    [
-        *((workload, "aborts", ["commit", "read"]) for workload in TRANSACTIONS),
-        ("scan", "denies-deletes", ["delete"]),
-        ("feed", "denies-deletes", ["delete"]),
-        ("feed", "expires-watches", ["watch"]),
-    ],
+    sweep(
+        [
+            ("scan", "denies-deletes", ["delete"]),
+            *((workload, "aborts", ["commit", "read"]) for workload in reversed(TRANSACTIONS)),
+            ("feed", "denies-deletes", ["delete"]),
+            ("feed", "expires-watches", ["watch"]),
+        ],
+        always=2,
+    ),
 )
 def test_an_answer_that_is_no_success_does_not_show_recovery(run_store, workload, ailment, kinds):
-    run = run_store(workload, ailment=ailment, scenario=restart("n2", before="3s"))
+    run = run_store(workload, ailment=ailment, scenario=restart("n2", before="1s"), recovery_timeout=2)
     assert_struck(run, ailment)
     assert_probe_failed(run, *kinds)
 
@@ -305,13 +307,15 @@ def test_followers_need_not_serve(run_store, workload, roles):
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("workload", "update", "read"),
-    [
-        ("register", "write", "read"),
-        ("log", "append", "poll"),
-        ("scan", "put", "scan"),
-        ("watch", "put", "watch"),
-        ("list-append", "commit", "read"),
-    ],
+    sweep(
+        [
+            ("register", "write", "read"),
+            ("log", "append", "poll"),
+            ("scan", "put", "scan"),
+            ("watch", "put", "watch"),
+            ("list-append", "commit", "read"),
+        ]
+    ),
 )
 def test_followers_that_only_read_are_probed_with_the_updates_of_the_leader(run_store, workload, update, read):
     run = run_store(workload, "WithLeader", roles="followers-read")
@@ -321,7 +325,7 @@ def test_followers_that_only_read_are_probed_with_the_updates_of_the_leader(run_
     assert find_confirmed_nodes(run, read) == NODES
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_follower_that_never_took_updates_must_still_serve_watches(run_store):
     run = run_store("watch", "WithLeader", roles="followers-read", ailment="no-watches")
     assert_struck(run, "no-watches")
@@ -349,7 +353,7 @@ def test_a_node_need_serve_only_its_shard(run_store, workload, kind):
     assert sum(run.results.audit.keys_by_node.values()) == run.results.audit.keys
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_shard_that_stays_read_only_has_not_recovered(run_store):
     run = run_store(roles="shards", ailment="read-only", **SEVERAL_KEYS)
     assert_struck(run, "read-only")
@@ -477,7 +481,7 @@ CRASHED_FIRST_START = {"nodes": 2, "onset": "lost-identity", "scenario": FIRST_S
 
 
 @pytest.mark.local
-@pytest.mark.parametrize("ailment", ["deaf", "read-only"])
+@pytest.mark.parametrize("ailment", sweep(["deaf", "read-only"]))
 def test_a_node_must_serve_after_a_crash_in_its_first_start(run_store, ailment):
     run = run_store(ailment=ailment, **CRASHED_FIRST_START)
     assert_struck(run, ailment)
