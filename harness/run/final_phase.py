@@ -60,8 +60,11 @@ class FinalPhase:
     @property
     def has_recovered(self) -> bool:
         """Whether all faults were healed, and the cluster then became healthy, served every key and caught up."""
-        observations = self._observations
-        return not (self._has_unhealed_fault or observations.unrecovered or observations.unserved or observations.lag)
+        return self._is_serving and self._observations.lag is None
+
+    @property
+    def _is_serving(self) -> bool:
+        return not (self._has_unhealed_fault or self._observations.unrecovered or self._observations.unserved)
 
     # -- lasting faults
 
@@ -235,7 +238,7 @@ class FinalPhase:
             return
         earlier = observations.custom_checks if len(observations.rounds) > 1 else {}
         present = [node for node in self._environment.nodes if node not in self._cluster.damaged.absent]
-        live = present if self.has_recovered else None
+        live = present if self._is_serving else None
         events = session.recorder.events()
         rows = await run_custom_checks(session.system, self._environment, events, session.directory.path, live)
         # A check that had no verdict in an earlier round does not become valid in a later round.

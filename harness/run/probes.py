@@ -116,7 +116,9 @@ class Probes:
         plan: dict[Node, list[str]] = {node: [] for node in self._nodes}
         for kind in kinds:
             owing = self._list_owing(kind)
-            for node in owing if self._list_required(kind) else owing[:1]:
+            if not self._list_required(kind):
+                owing = owing[:1]
+            for node in owing:
                 plan[node].append(kind)
         await self._probe_at_once(plan, prepares_itself=False)
 
