@@ -167,16 +167,21 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
     )
 
 
-def lag_violation(problem: str, limit_s: float, last_event: str) -> LivenessViolation:
-    """Return the violation for a node whose reads may lag, but have not caught up in time."""
-    return _build_liveness_violation(
-        "liveness acknowledged data stayed missing",
+class AuditProblem(Problem):
+    """What an audit has found in a cluster that is healthy."""
+
+
+def audit_violation(problem: AuditProblem, limit_s: float, last_event: str, time_ns: int) -> LivenessViolation:
+    """Return the violation for an audit that gave up at that time."""
+    violation = _build_liveness_violation(
+        problem.rule,
         f"the cluster did not recover. {limit_s:g} s after the last {last_event}, {problem}.",
         (),
         limit_s,
-        problem=problem,
+        problem=str(problem),
         hint=_RECOVERY_HINT,
     )
+    return msgspec.structs.replace(violation, time_ns=time_ns)
 
 
 def lasting_fault_violation(keys: Sequence[Key], limit_s: float, lasting: Sequence[str]) -> LivenessViolation:

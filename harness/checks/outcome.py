@@ -52,8 +52,8 @@ class BrokenInvariants(Identity, frozen=True, kw_only=True, tag="invariants", ta
 class LivenessViolation(Identity, frozen=True, kw_only=True, tag="standstill", tag_field="kind"):
     """The cluster did not serve all keys within `limit_s`. At most `MAX_STORED_KEYS` of the unserved keys are stored.
 
-    `problem` says why the cluster was not healthy. `lasting` names the faults that were still active. Only a stall has
-    a `time_ns`. `hint` is the part of the sentence that advises the tester, which a bug report leaves out.
+    `problem` says why the cluster was not healthy. `lasting` names the faults that were still active. Only stalls and
+    audits have a `time_ns`. `hint` is the part of the sentence that advises the tester, which a bug report leaves out.
     """
 
     sentence: str

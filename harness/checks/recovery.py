@@ -12,10 +12,11 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.audit import describe_audit
 from splitbrain.harness.checks.coverage import describe_last_error, find_last_error, is_timeout_error
 from splitbrain.harness.checks.liveness import (
+    AuditProblem,
+    audit_violation,
     find_first_stall,
     find_never_answered,
     has_served_before_faults,
-    lag_violation,
     lasting_fault_violation,
     recovery_failures,
     stall_violation,
@@ -91,29 +92,41 @@ def _explain_untested(test: Test, observations: RunObservations, events: Sequenc
 def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> Iterator[tuple[int, Check]]:
     """Yield each failure to serve with its time: under lasting faults, in the final phase, and in a stall."""
     limit_s = test.recovery_limit_s
-    lag = observations.lag
     last_event = "fault was healed" if test.nemesis else "operation"
     if keys := observations.unserved_under_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
         yield observations.lasting_end_ns, _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting))
     if observations.unserved is None:
         return
-    if observations.unrecovered is not None:
+    if problems := _list_audit_problems(observations):
+        violations = [audit_violation(problem, limit_s, last_event, observations.final_end_ns) for problem in problems]
+        yield observations.final_end_ns, _build_liveness_check(*violations)
+    elif observations.unrecovered is not None:
         violations = recovery_failures(observations.unrecovered, observations.unserved, limit_s, last_event)
         yield observations.final_end_ns, _build_liveness_check(*violations)
     elif observations.unserved:
         violation = unserved_violation(observations.unserved, limit_s, last_event)
         detail = _describe_absent(observations.absent) or _describe_final_timeouts(test, events)
         yield observations.final_end_ns, _build_liveness_check(violation, detail=detail)
-    elif lag is not None and lag.is_certain and not lag.shows_in_history:
-        failure = _build_liveness_check(lag_violation(lag.message, limit_s, last_event))
-        yield observations.final_end_ns, failure
     elif observations.stall_limit_s is not None and not observations.unserved_under_lasting_faults:
         # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
         extra_timeout_s = max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
         stall_limit_s = observations.stall_limit_s + extra_timeout_s
         if stall := find_first_stall(events, WORKLOADS.find(test.workload).reads, stall_limit_s):
             yield stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s))
+
+
+def _list_audit_problems(observations: RunObservations) -> list[AuditProblem]:
+    """Return what the audit has found, unless the cluster has a more basic problem."""
+    problems = []
+    if isinstance(observations.unrecovered, AuditProblem):
+        problems.append(observations.unrecovered)
+    elif observations.unrecovered or observations.unserved:
+        return []
+    lag = observations.lag
+    if lag is not None and lag.is_certain and not lag.shows_in_history:
+        problems.append(AuditProblem(lag.message, "acknowledged data stays missing"))
+    return problems
 
 
 def _describe_never_served(test: Test, problem: str, events: Sequence[Event]) -> str:

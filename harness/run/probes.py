@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.coverage import describe_last_error
-from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
+from splitbrain.harness.checks.liveness import DEAF_NODE_RULE, AuditProblem
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.node_clients import NodeClients
@@ -173,17 +173,17 @@ class Probes:
         # Followers may only say that they do not lead, so quote the node that served last.
         witness = next(node for node in self._list_owing(kind) if node in errors)
         last_error = describe_last_error(short(errors[witness]), self._session.test.operation_timeout_s)
-        message = f"{kind} succeeded before, but no longer does at {', '.join(failed)}; {last_error}"
+        message = f"{kind} no longer succeeds at {', '.join(failed)}; {last_error}"
         served_ns = self._session.cluster.served_ns
         is_deaf = all(served_ns.get(node, -1) < self._healed_ns for node in failed)
-        if is_deaf:
+        if is_deaf:  # baselines know this failure from `run.roll_call`
             message = f"the clients of {', '.join(failed)} succeeded before the faults, but no longer do; {last_error}"
             return Problem(message, DEAF_NODE_RULE)
         if self._list_succeeded(kind):
-            return Problem(message, f"{kind} no longer succeeds at a node")
+            return AuditProblem(message, f"{kind} no longer succeeds at a node")
         if not self._has_any_update():
             message = f"it accepts no updates: {message}"
-        return Problem(message, f"{kind} no longer succeeds")
+        return AuditProblem(message, f"{kind} no longer succeeds")
 
     def _has_any_update(self) -> bool:
         workload = self._workload

@@ -15,6 +15,7 @@ from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.history.display import format_key, format_value, format_values
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.coverage import describe_last_error
+from splitbrain.harness.checks.liveness import AuditProblem
 from splitbrain.harness.checks.observations import Lag
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.node_clients import NodeClients
@@ -187,8 +188,8 @@ class ReplicaReads:
 
     def _describe_unserved(self, key: Key, nodes: Sequence[Node]) -> Problem:
         last_error = describe_last_error(short(self._errors[key][nodes[0]]), self._session.test.operation_timeout_s)
-        message = f"every node served every key before, but {', '.join(nodes)} cannot read {self._name(key)}"
-        return Problem(f"{message}; {last_error}", "a node no longer serves a key")
+        message = f"{', '.join(nodes)} cannot read {self._name(key)}, although all nodes read any key before"
+        return AuditProblem(f"{message}; {last_error}", "a node no longer serves a key")
 
     # -- single reads
 
