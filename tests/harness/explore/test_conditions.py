@@ -45,4 +45,5 @@ def test_an_episode_begins_after_an_update_however_late_that_is():
 @pytest.mark.integration
 def test_a_cluster_that_stops_accepting_updates_does_not_pass():
     done = run(nemesis="explore:elections,-kill", tuning="writes=early", rate=10, time_limit=60)
-    assert (done.verdict, bool(done.results.faults)) == ("unknown", True)
+    assert done.results.faults
+    assert list(done.results.failed_checks) == ["recovery"]
