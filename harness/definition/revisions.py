@@ -32,5 +32,5 @@ def parse_revision(stated: object) -> int | None:
     if stated is None:
         return None
     if type(stated) is not int or not FIRST <= stated <= LATEST:  # `True` is no revision
-        raise UsageError(f"--revision {short(repr(stated))}: must be a whole number from {FIRST} to {LATEST}")
+        raise UsageError(f"--revision {short(repr(stated))}: must be an integer from {FIRST} to {LATEST}")
     return stated

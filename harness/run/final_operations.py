@@ -83,7 +83,7 @@ class FinalOperations:
         return unserved
 
     def _deserves_more_time(self, deadline_ns: int, fruitless: int) -> bool:
-        """Return whether to go on after the deadline. The cluster is not to blame if many keys take long."""
+        """Return whether to continue after the deadline. The cluster is not to blame if many keys take long."""
         if not self._pace.retires_keys or deadline_ns == ONE_ATTEMPT:
             return False
         return fruitless < _MIN_FRUITLESS_ATTEMPTS and bool(self._list_answering_nodes())

@@ -33,8 +33,11 @@ MAX_UNSETTLED_KEYS = 1000
 RETIRED_READ_SHARE = 1 / 8
 """The share of reads that leave a busy key for a retired one. More would weaken the search for stale reads."""
 
-_IDLE_READ_SHARE = 2 / 3
+_IDLE_READ_SHARE = 1 / 4
 """The same for a key with a single update, on which there is little to see."""
+
+_ABSENT_READ_SHARE = 1 / 8
+"""The share of the other reads that go to a key without an acknowledged update, where no reply can be stale."""
 
 _MAX_DOUBTFUL_KEYS = 30
 """How many keys are retired for an indeterminate update between two changes. Some clients cause them all the time."""
@@ -109,6 +112,7 @@ class _GroupKeys:
         self._active = self._create_key(next(self._roles))
         self._pending: dict[Process, _Key] = {}
         self._acknowledged: list[int] = []
+        self._last_updated: int | None = None
 
         self._revisits = deque[_Key]()
         self._revisit: _Key | None = None
@@ -165,6 +169,12 @@ class _GroupKeys:
         share = RETIRED_READ_SHARE if self._active.role is _Role.BUSY else _IDLE_READ_SHARE
         if self._acknowledged and random.random() < share:
             return replace(operation, key=choose_recent(self._acknowledged, random))
+        if (
+            self._last_updated is not None
+            and not self._active.is_acknowledged
+            and random.random() >= _ABSENT_READ_SHARE
+        ):
+            return replace(operation, key=self._last_updated)
         return self._invoke(operation, self._active)
 
     def _choose_updated_key(self) -> _Key:
@@ -199,7 +209,12 @@ class _GroupKeys:
             key.updates -= 1
         elif completion.type == "info":
             key.is_doubtful = self._use.fears_doubt
-        elif not key.is_acknowledged:
+        else:
+            self._note_acknowledgement(key)
+
+    def _note_acknowledgement(self, key: _Key) -> None:
+        self._last_updated = key.number
+        if not key.is_acknowledged:
             key.is_acknowledged = True
             self._acknowledged.append(key.number)
             if key.role is _Role.REVISITED:
