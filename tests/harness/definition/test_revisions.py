@@ -62,7 +62,7 @@ def test_only_explicit_operations_keep_a_scripted_test_as_it_was(options, stored
 
 @pytest.mark.parametrize("stated", [0, LATEST + 1, True, 3.0, "3"])
 def test_an_unknown_revision_is_refused(stated):
-    with pytest.raises(UsageError, match=f"must be a whole number from 1 to {LATEST}"):
+    with pytest.raises(UsageError, match=f"must be an integer from 1 to {LATEST}"):
         define_case(seed=1, revision=stated)
 
 
