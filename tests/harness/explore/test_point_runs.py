@@ -241,11 +241,9 @@ def test_the_correct_store_is_valid_in_every_profile(run, seed):
 def test_a_file_that_the_first_start_never_synced_is_lost_and_named(run, splitbrain):
     results = run("unsynced", "explore:points-first-start")
     (loss,) = results["faults"][0]["evidence"]["lost"].values()
-    assert (results["verdict"], loss["never_synced"], results["profile"]) == (
-        "invalid",
-        ["identity"],
-        "points-first-start",
-    )
+    assert (results["verdict"], results["profile"]) == ("invalid", "points-first-start")
+    # The power may also fail between the first write to a new log or snapshot and its sync.
+    assert "identity" in loss["never_synced"]
     assert "identity" in results["reason"].rpartition("never synced")[2]
     assert "setup" not in loss["files"]
     assert splitbrain("replay", results["run"])["verdict"] == "invalid"
