@@ -63,25 +63,23 @@ def describe_audit(audit: Audit) -> str:
     keys = "1 key was" if audit.keys == 1 else f"{audit.keys} keys were"
     if any(count < audit.keys for count in readers.values()):
         counts = ", ".join(f"{count} through {node}" for node, count in readers.items())
-        parts = [f"{keys} read through {len(readers)} of {node_count} nodes ({counts})"]
+        through = f"{len(readers)} of {node_count} nodes ({counts})"
     elif len(readers) < node_count:
-        parts = [f"{keys} read through {len(readers)} of {node_count} {pluralize('node', node_count)}"]
+        through = f"{len(readers)} of {node_count} {pluralize('node', node_count)}"
     else:
-        parts = [
-            f"{keys} read through 1 node" if node_count == 1 else f"{keys} read through each of {node_count} nodes"
-        ]
+        through = "1 node" if node_count == 1 else f"each of {node_count} nodes"
 
     kinds_by_place = defaultdict[str, list[str]](list)
     for kind, nodes in audit.successes.items():
         place = "every node" if len(nodes) == node_count > 1 else ", ".join(nodes)
         kinds_by_place[place].append(kind)
-    parts += [f"{', '.join(kinds)} succeeded at {place}" for place, kinds in kinds_by_place.items()]
-    return "; ".join(parts)
+    successes = [f"{', '.join(kinds)} succeeded at {place}" for place, kinds in kinds_by_place.items()]
+    return "; ".join([f"{keys} read through {through}", *successes])
 
 
 def list_gaps(audit: Audit) -> list[str]:
     """Return what the audit should have looked at, but did not."""
     if not audit.left_out:
         return list(audit.unconfirmed)
-    limit = f"{audit.left_out} of {audit.keys} keys were not read through every node, which gets the recovery timeout"
-    return [f"{limit} for that; raise --recovery-timeout to read more", *audit.unconfirmed]
+    gap = f"there was no time to read {audit.left_out} of {audit.keys} keys through every node"
+    return [f"{gap}; raise --recovery-timeout to read more", *audit.unconfirmed]

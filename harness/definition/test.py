@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import re
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from random import Random
 
 import msgspec
@@ -154,6 +154,10 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         """Return the node of a client's process or thread. Threads are assigned to nodes round-robin."""
         thread = int(process) % self.concurrency
         return self.nodes[thread % len(self.nodes)]
+
+    def list_threads(self, nodes: Collection[str]) -> list[int]:
+        """Return the threads whose clients belong to these nodes."""
+        return [thread for thread in range(self.concurrency) if self.find_node(thread) in nodes]
 
     @property
     def lasting(self) -> frozenset[str]:

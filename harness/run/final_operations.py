@@ -93,15 +93,16 @@ class FinalOperations:
         working = set(self._test.client_nodes).difference(self._cluster.ledger.list_excused(RECOVERY))
         if working and len(working) < len(self._test.client_nodes):
             # An excused node need not answer. But a custom workload may need all clients, so attempts alternate.
-            return cycle([self.list_threads(working), None])
+            return cycle([self._test.list_threads(working), None])
         return repeat(None)
 
     def _choose_threads_by_answers(self) -> Iterator[Collection[int] | None]:
         """Yield the threads for each attempt, so that neither followers nor contention can make all of them fail."""
         for turn, usual in enumerate(self._choose_threads()):
             if answering := self._list_answering_nodes():
-                yield self.list_threads(answering)
-                yield self.list_threads([answering[turn % len(answering)]])[-1:]
+                yield self._test.list_threads(answering)
+                *_, single_thread = self._test.list_threads([answering[turn % len(answering)]])
+                yield [single_thread]
             yield usual
 
     def _list_answering_nodes(self) -> list[Node]:
@@ -131,10 +132,7 @@ class FinalOperations:
         required = cluster.list_required()
         present = set(self._test.client_nodes).difference(cluster.damaged.absent)
         generator = workload.catch_up_generator(self._build_pace(), limit_s)
-        await self._driver.drive(Until(has_exit, _restrict(generator, self.list_threads(present))))
-
-    def list_threads(self, nodes: Collection[Node]) -> list[int]:
-        return [thread for thread in range(self._test.concurrency) if self._test.find_node(thread) in nodes]
+        await self._driver.drive(Until(has_exit, _restrict(generator, self._test.list_threads(present))))
 
     def list_keys(self) -> list[Key]:
         return self._workload.keys(self._recorder.events(self._first_event))

@@ -21,6 +21,8 @@ _BUSY_POLL_S = 0.002
 _MIN_PAUSE_S = 0.01
 _PAUSE_SHARE = 0.1
 """The pause between attempts, as a share of the time so far. A long wait thus adds few operations to the history."""
+_RECONNECT_PERIOD = 3
+"""One attempt in this many has a new client. The others show whether it works once it has settled."""
 
 
 class NodeClients:
@@ -36,7 +38,11 @@ class NodeClients:
 
     def list_threads(self, node: Node) -> list[int]:
         """Return the threads of the node. The first is the least likely to have open streams, which errors end."""
-        return [thread for thread in reversed(range(self._test.concurrency)) if self._test.find_node(thread) == node]
+        return list(reversed(self._test.list_threads([node])))
+
+    def find_thread(self, node: Node) -> int:
+        """Return the thread for the node's operations, where one is enough."""
+        return self.list_threads(node)[0]
 
     async def perform(self, thread: int, operation: Template) -> Event:
         """Return the completion of the operation, as the history has it. Raises `NoSuccess` unless it is `ok`."""
@@ -56,6 +62,11 @@ class NodeClients:
     def reconnect(self, thread: int) -> None:
         """Give a free thread a new client. The old one may be stuck on a connection from before the faults."""
         self._workers[thread].close()
+
+    def prepare_attempt(self, node: Node, attempt: int) -> None:
+        """Reconnect the node's thread if the attempt with this number, counted from 0, is due for that."""
+        if attempt % _RECONNECT_PERIOD == 1:
+            self.reconnect(self.find_thread(node))
 
     async def on_all(self, items: Sequence[T], action: Callable[[T], Awaitable[object]]) -> None:
         """Run the action for all items concurrently. If the caller is cancelled, no further operation begins."""

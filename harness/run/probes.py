@@ -29,8 +29,6 @@ _MAX_IDLE_PASSES = 5
 
 _MIN_ATTEMPTS = 4
 """How often a probe is retried even if the time is over. That covers both ways to prepare it, and a new client."""
-_RECONNECT_PERIOD = 3
-"""One attempt in this many has a new client. The others show whether it works once it has settled."""
 
 
 class _FreshKey(Struct, frozen=True):
@@ -109,9 +107,8 @@ class Probes:
         The reads since `healed_index` count as well, since they needed no preparation.
         """
         self._reads_since_index = healed_index
-        self._healed_ns = min(
-            (event.time for event in self._session.recorder.peek(healed_index)), default=self._healed_ns
-        )
+        since_healed = self._session.recorder.peek(healed_index)
+        self._healed_ns = min((event.time for event in since_healed), default=self._healed_ns)
         kinds = self._workload.list_kinds()
         plan: dict[Node, list[str]] = {node: [] for node in self._nodes}
         for kind in kinds:
@@ -140,13 +137,13 @@ class Probes:
         errors: dict[Node, str] = {}
         for attempt in count():
             waited_s = clients.now_s() - began_s
+            prepares_itself = attempt % 2 == 1
             for node in self._list_owing(kind):
                 if not self._list_owing(kind):  # one node was enough
                     break
-                if attempt % _RECONNECT_PERIOD == 1:
-                    clients.reconnect(clients.list_threads(node)[0])
+                clients.prepare_attempt(node, attempt)
                 try:
-                    await self._probe(kind, node, self._create_key(), attempt % 2 == 1, waited_s)
+                    await self._probe(kind, node, self._create_key(), prepares_itself, waited_s)
                 except NoSuccess as failure:
                     if self._workload.find_kind(failure.completion) == kind:
                         errors[node] = str(failure)
@@ -228,10 +225,9 @@ class Probes:
             for kind in reversed(plan[node]):  # the preparation of a later kind may do for an earlier one
                 if node in self._session.successes.list_nodes(kind, first_index) or self._clients.now_s() >= deadline_s:
                     continue
+                is_read = kind == self._workload.read_kind
                 try:
-                    await self._probe(
-                        kind, node, read_key if kind == self._workload.read_kind else key, prepares_itself
-                    )
+                    await self._probe(kind, node, read_key if is_read else key, prepares_itself)
                 except NoSuccess:
                     key = self._create_key()
 
@@ -249,10 +245,10 @@ class Probes:
         def choose_thread(operation: Template) -> int:
             own_kind = self._workload.find_kind(operation)
             stays_here = prepares_itself or own_kind == kind or own_kind in self._session.successes.shared_kinds
-            return clients.list_threads(node if stays_here else self._rank_nodes(own_kind)[0])[0]
+            return clients.find_thread(node if stays_here else self._rank_nodes(own_kind)[0])
 
         patience_s = max(test.operation_timeout_s, min(waited_s, test.recovery_limit_s))
-        thread = clients.list_threads(node)[0]
+        thread = clients.find_thread(node)
         probe = _Probe(kind, key.number, thread, key.values, clients, choose_thread, clients.now_s(), patience_s)
         await self._workload.run_probe(probe)
 

@@ -31,7 +31,6 @@ _MAX_REFUSED_KEYS = 20
 
 _LATE_ATTEMPTS = 5
 """How often a key is read after the recovery timeout. Other keys may have used up the time."""
-_RECONNECT_PERIOD = 3
 
 
 class ReplicaReads:
@@ -98,7 +97,7 @@ class ReplicaReads:
         clients = self._clients
         began_s = clients.now_s()
         # Faults harm the newest keys, and compaction the oldest. So a lack of time leaves out those in between.
-        remaining = deque(dict.fromkeys(chain.from_iterable(zip(reversed(self._keys), self._keys, strict=True))))
+        remaining = deque(_alternate_ends(self._keys))
         refused: list[Key] = []
 
         def is_silent() -> bool:
@@ -151,10 +150,8 @@ class ReplicaReads:
                 await clients.back_off(clients.now_s() if is_late else key_began_s)
             late_attempts += is_late
             for node in unsettled:
-                thread = clients.list_threads(node)[0]
-                if attempt % _RECONNECT_PERIOD == 1:
-                    clients.reconnect(thread)
-                if await self._read(key, thread) and is_late:
+                clients.prepare_attempt(node, attempt)
+                if await self._read(key, clients.find_thread(node)) and is_late:
                     late_answers.add(node)
 
         if late_answers:
@@ -195,17 +192,16 @@ class ReplicaReads:
 
     async def _read_anywhere(self, key: Key, nodes: Sequence[Node]) -> None:
         for node in nodes:
-            if node in self._serving and await self._read(key, self._clients.list_threads(node)[0]):
+            if node in self._serving and await self._read(key, self._clients.find_thread(node)):
                 return
 
     async def _read(self, key: Key, thread: int) -> bool:
         """Note what the thread's node says about the key. Return whether it has answered."""
         node = self._session.test.find_node(thread)
         states = self._states[key]
+        perform = partial(self._clients.perform, thread)
         try:
-            states[node] = await self._workload.read_state(
-                key, partial(self._clients.perform, thread), states.get(node)
-            )
+            states[node] = await self._workload.read_state(key, perform, states.get(node))
         except NoSuccess as failure:
             self._errors[key][node] = str(failure)
             return False
@@ -215,6 +211,12 @@ class ReplicaReads:
 
     def _name(self, key: Key) -> str:
         return f"the {self._workload.unit}" if key is None else f"key {format_key(key)}"
+
+
+def _alternate_ends(keys: Sequence[Key]) -> list[Key]:
+    """Return the last key, the first, the last but one, the second, and so on."""
+    pairs = zip(reversed(keys), keys, strict=True)
+    return list(chain.from_iterable(pairs))[: len(keys)]
 
 
 def describe_contents(contents: Mapping[Node, object]) -> str | None:

@@ -66,7 +66,7 @@ class RollCall:
         while True:
             began_ns = self._now_ns()
             for node in select_silent(silent):
-                await self._operations.request(keys, self._operations.list_threads([node]))
+                await self._operations.request(keys, self._test.list_threads([node]))
             silent = select_silent(silent)
 
             # A silent node is broken only if it was asked for an operation that every node should serve.
@@ -80,9 +80,8 @@ class RollCall:
         return self._describe_broken(broken, attempts) if broken else None
 
     def _close_clients(self, nodes: Collection[Node]) -> None:
-        for thread, worker in enumerate(self._workers):
-            if self._test.find_node(thread) in nodes:
-                worker.close()
+        for thread in self._test.list_threads(nodes):
+            self._workers[thread].close()
 
     def _describe_broken(self, nodes: Sequence[Node], attempts: Sequence[Event]) -> Problem:
         own_attempts = [event for event in attempts if self._test.find_node(event.process) in nodes]

@@ -169,11 +169,8 @@ class _GroupKeys:
         share = RETIRED_READ_SHARE if self._active.role is _Role.BUSY else _IDLE_READ_SHARE
         if self._acknowledged and random.random() < share:
             return replace(operation, key=choose_recent(self._acknowledged, random))
-        if (
-            self._last_updated is not None
-            and not self._active.is_acknowledged
-            and random.random() >= _ABSENT_READ_SHARE
-        ):
+        has_better_key = self._last_updated is not None and not self._active.is_acknowledged
+        if has_better_key and random.random() >= _ABSENT_READ_SHARE:
             return replace(operation, key=self._last_updated)
         return self._invoke(operation, self._active)
 
