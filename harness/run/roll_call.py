@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
-from itertools import takewhile
+from itertools import pairwise, takewhile
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks.coverage import find_last_error
@@ -94,7 +94,7 @@ class RollCall:
     def _list_shared_operations(self) -> Collection[str]:
         """Return the operations that every node is known to serve. There are none if only the leader may serve.
 
-        That shows before the faults: some node's clients never succeed, or never with some operation.
+        That shows before the faults: some node's clients never succeed, never with some operation, or only in turn.
         """
         before_faults = takewhile(lambda event: event.process != NEMESIS, self._recorder.events())
         completions = [event for event in before_faults if event.type != "invoke"]
@@ -108,7 +108,29 @@ class RollCall:
         node_counts = Counter(f for _, f in answered)
         served_by_several = {f for f, count in node_counts.items() if count > 1}
         refused_somewhere = {f for _, f in asked - answered}
-        return {*served_by_several, *self._workload.reads} - refused_somewhere
+        shared = {*served_by_several, *self._workload.reads} - refused_somewhere
+        return () if self._have_taken_turns([event for event in completions if event.f in shared]) else shared
+
+    def _have_taken_turns(self, completions: Sequence[Event]) -> bool:
+        """Return whether the nodes never all served at the same time, as with a leader that moves."""
+        by_node = defaultdict[Node, list[Event]](list)
+        for event in completions:
+            by_node[self._test.find_node(event.process)].append(event)
+        # A node may have stepped down right after the last answer before an error.
+        last_answers: set[int] = set()
+        for own in by_node.values():
+            last_answers.update(event.index for event, following in pairwise(own) if not is_answer(following))
+
+        serving: set[Node] = set()
+        for event in completions:
+            node = self._test.find_node(event.process)
+            if is_answer(event):
+                serving.add(node)
+            if len(serving) == len(by_node):
+                return False
+            if event.index in last_answers:
+                serving.discard(node)
+        return bool(completions)
 
     def _now_ns(self) -> int:
         return self._cluster.environment.now_ns()
