@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.history.display import pluralize
+from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.workloads.auditable import Auditable
@@ -37,7 +38,9 @@ def summarize_audit(test: Test, workload: Workload, final: Iterable[Event]) -> A
     successes = defaultdict[str, set[Node]](set)
     auditable = workload if isinstance(workload, Auditable) and workload.is_auditable else None
     for event in final:
-        if event.type != "ok":
+        # Without reads, a refusal is a look at the key too: it tells that the lock is held.
+        is_telling_refusal = auditable is not None and auditable.read_kind is None and is_answer(event)
+        if event.type != "ok" and not is_telling_refusal:
             continue
         node = test.find_node(event.process)
         if auditable is None:

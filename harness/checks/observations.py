@@ -58,7 +58,8 @@ class RunObservations(msgspec.Struct):
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
     - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
     - `successes`: where each kind of operation has succeeded; None without audits.
-    - `probe_spans`: the indexes of the events of probes. `untoured_keys`: for how many `run.tour` had no time.
+    - `probe_spans`: the indexes of the events of probes.
+    - `untoured_keys`, `untoured_nodes`: the keys for which `run.tour` had no time, and the nodes that it had to skip.
     - `audit`: what the last final phase looked at. `lag` and `replica_difference` are what it saw of the replicas.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `unused`: the faults that act on something that the nodes have never used, with the evidence of that.
@@ -98,7 +99,8 @@ class RunObservations(msgspec.Struct):
     final_end_ns: int = 0
     successes: SuccessTable | None = None
     probe_spans: list[range] = []
-    untoured_keys: int = 0
+    untoured_keys: set[Key] = set()
+    untoured_nodes: set[str] = set()
     audit: Audit | None = None
     lag: Lag | None = None
     replica_difference: str | None = None

@@ -10,6 +10,7 @@ Keys that cannot be read without changing them take a `run.tour` instead.
 
 from __future__ import annotations
 
+from splitbrain.checkers.history import Key
 from splitbrain.harness.definition.revisions import RETIRED_KEYS
 from splitbrain.harness.run.actors import Actors
 from splitbrain.harness.run.driver import Driver
@@ -39,7 +40,7 @@ class Auditor:
     def __init__(
         self, session: Session, workload: Auditable, driver: Driver, clients: NodeClients, exit_count: int
     ) -> None:
-        self.left_out = 0
+        self.left_out: set[Key] = set()
         self.unconfirmed: list[str] = []
         self._session = session
         self._observations = session.observations
@@ -55,10 +56,16 @@ class Auditor:
         session = self._session
         observations = self._observations
         began_ns = session.environment.now_ns()
-        has_failed_probe = observations.unrecovered is None and not await self._probe()
+        with session.probing():
+            has_failed_probe = observations.unrecovered is None and not await self._probe()
         await self._read_replicas()
         observations.final_end_ns = session.environment.now_ns()
 
+        self.left_out |= observations.untoured_keys
+        if untoured := ", ".join(sorted(observations.untoured_nodes)):
+            self.unconfirmed.append(
+                f"because of errors, not every {self._workload.unit} was looked at through {untoured}"
+            )
         if unasked := [node for node in session.test.nodes if node not in session.test.client_nodes]:
             gap = f"no client belongs to {', '.join(unasked)}; use --concurrency 1n or more"
             self.unconfirmed.append(gap)
@@ -72,8 +79,7 @@ class Auditor:
         observations = self._observations
         on_probed_keys = FinalOperations(session, self._driver, first_event=len(session.recorder))
         probes = Probes(session, self._workload, self._clients, self._nodes)
-        with session.probing():
-            observations.unrecovered = await probes.confirm(self._healed_index, self._has_exit)
+        observations.unrecovered = await probes.confirm(self._healed_index, self._has_exit)
         self.unconfirmed += probes.unconfirmed
 
         # Like all keys, those of probes need their final operations before the history can be valid.
@@ -105,5 +111,5 @@ class Auditor:
         observations.unrecovered = observations.unrecovered or reads.problem
         observations.lag = reads.lag
         observations.replica_difference = observations.replica_difference or reads.describe_difference()
-        self.left_out = len(reads.left_out)
-        self.unconfirmed += reads.unconfirmed
+        self.left_out |= reads.left_out
+        self.unconfirmed += reads.list_unconfirmed()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from itertools import cycle, repeat
@@ -11,10 +12,21 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event, Key
+from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.generator import Generator, Thread, Until
+from splitbrain.harness.generator import (
+    After,
+    EachProcess,
+    Generator,
+    Template,
+    Thread,
+    TimeLimit,
+    Until,
+    clients,
+    operations,
+)
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
@@ -134,6 +146,32 @@ class FinalOperations:
         generator = workload.catch_up_generator(self._build_pace(), limit_s)
         await self._driver.drive(Until(has_exit, _restrict(generator, self._test.list_threads(present))))
 
+    async def read_converged(self, limit_s: float | None) -> set[Key]:
+        """Give an eventually consistent system its time to converge, and then let every client read every key.
+
+        After `limit_s`, one answer for each key suffices. Returns the keys for which some node had no time.
+        """
+        keys = self.list_keys()
+        first_index = len(self._recorder)
+        reads: Generator = EachProcess(_generate_final_reads(keys))
+        if limit_s is not None:
+            reads = TimeLimit(limit_s, reads)
+        await self._driver.drive(clients(After(self._cluster.system.convergence_s, reads)))
+
+        events = [event for event in self._recorder.peek(first_index) if event.f == FINAL_READ]
+        asked = {(event.key, self._test.find_node(event.process)) for event in events}
+        left_out = [key for key in keys if any((key, node) not in asked for node in self._test.client_nodes)]
+
+        answers = Counter(self._test.find_node(event.process) for event in events if event.type == "ok")
+        for node, _ in answers.most_common():  # the fastest node first, and the others for their shards
+            answered = {event.key for event in self._recorder.peek(first_index) if event.type == "ok"}
+            unread = [key for key in left_out if key not in answered]
+            if not unread:
+                break
+            reads = Until(partial(self._has_fallen_silent, self._now_ns()), _generate_final_reads(unread))
+            await self._driver.drive(_restrict(reads, self._test.list_threads([node])))
+        return set(left_out)
+
     def list_keys(self) -> list[Key]:
         return self._workload.keys(self._recorder.events(self._first_event))
 
@@ -147,6 +185,10 @@ class FinalOperations:
 
     def _now_ns(self) -> int:
         return self._cluster.environment.now_ns()
+
+
+def _generate_final_reads(keys: Sequence[Key]) -> Generator:
+    return operations(Template(FINAL_READ, key) for key in keys)
 
 
 def _restrict(generator: Generator, threads: Collection[Thread]) -> Generator:

@@ -6,14 +6,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.models.properties import EVENTUAL, FINAL_READ
+from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.audit import summarize_audit
 from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.generator import After, EachProcess, Template, clients, operations
 from splitbrain.harness.run.audit import Auditor
 from splitbrain.harness.run.driver import Driver, Worker
 from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations, poll_exits
@@ -127,8 +126,7 @@ class FinalReads:
     def _record_summary(self, healed_index: int) -> None:
         audit = summarize_audit(self._test, self._session.workload, self._recorder.peek(healed_index))
         if self._auditor is not None:
-            left_out = self._auditor.left_out + self._observations.untoured_keys
-            audit = replace(audit, left_out=left_out, unconfirmed=self._auditor.unconfirmed)
+            audit = replace(audit, left_out=len(self._auditor.left_out), unconfirmed=self._auditor.unconfirmed)
         elif self._test.has_revision(CLOSING_AUDIT) and self._session.audited_workload is None:
             audit = replace(audit, unconfirmed=[_NOT_AUDITED])
         self._observations.audit = audit
@@ -146,9 +144,9 @@ class FinalReads:
             self._auditor = Auditor(session, session.audited_workload, self._driver, self._clients, exit_count)
 
         answering = await warm_up(session, self._clients)
-        if answering and observations.unrecovered is None:
+        if observations.unrecovered is None:
             tour_began_ns = self._now_ns()
-            observations.untoured_keys += await tour_keys(session, self._clients, answering)
+            await tour_keys(session, self._clients, answering)
             deadline_ns += self._now_ns() - tour_began_ns
 
         observations.unserved = await self._operations.request_all_keys(deadline_ns)
@@ -176,8 +174,14 @@ class FinalReads:
             await self._run_system_probe(limit_s)  # before the audit's probes, since baselines know its signatures
             await self._auditor.run()
         if is_eventual:
-            reads = EachProcess(operations(Template(FINAL_READ, key) for key in self._operations.list_keys()))
-            await self._driver.drive(clients(After(self._cluster.system.convergence_s, reads)))
+            await self._read_converged()
+
+    async def _read_converged(self) -> None:
+        # Only an audit has many keys, and can report those that a limit leaves out.
+        if self._auditor is not None and self._session.policy.limits_converged_reads:
+            self._auditor.left_out |= await self._operations.read_converged(self._test.recovery_limit_s)
+        else:
+            await self._operations.read_converged(limit_s=None)
 
     @property
     def _has_failed(self) -> bool:

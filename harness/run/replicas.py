@@ -46,13 +46,13 @@ class ReplicaReads:
     ) -> None:
         self.left_out: set[Key] = set()
         """The keys for which some node had no time."""
-        self.unconfirmed: list[str] = []
         self.lag: Lag | None = None
         self.problem: Problem | None = None
         self._session = session
         self._workload = workload
         self._clients = clients
         self._nodes = nodes
+        self._events = events
         self._keys = sorted(workload.keys(events), key=lambda key: (type(key).__name__, key))
         self._find_missing = workload.expect_updates(events)
         self._required = [node for node in session.cluster.list_required() if node in nodes]
@@ -61,6 +61,8 @@ class ReplicaReads:
         self._errors = defaultdict[Key, dict[Node, str]](dict)
         """The error of each node whose last read has failed."""
         self._serving: set[Node] = set()
+        self._behind: set[Node] = set()
+        """The nodes that still lag, but are not to blame."""
         self._limit_s = session.test.recovery_limit_s
         if session.test.consistency == EVENTUAL:
             self._limit_s = max(self._limit_s, session.system.convergence_s)
@@ -79,8 +81,32 @@ class ReplicaReads:
             if not await self._settle_key(key, began_s, requires_answers and self.problem is None, has_exit):
                 return
             if lagging := self._find_lagging(key):  # these nodes are excused, or have stopped answering
-                self.unconfirmed = [f"{', '.join(lagging)} had not caught up, but did not have to serve"]
+                self._behind.update(lagging)
                 await self._read_anywhere(key, [node for node in self._states[key] if node not in lagging])
+
+    def list_unconfirmed(self) -> list[str]:
+        """Return what may be damage, although the rules allow it."""
+        gaps = []
+        if self._behind:
+            gaps.append(f"{', '.join(sorted(self._behind))} had not caught up, but did not have to serve")
+        if self.problem is not None:
+            return gaps
+        for node in sorted(self._serving):
+            if keys := self._list_abandoned_keys(node):
+                example = f"{self._name(keys[0])} ({short(self._errors[keys[0]][node])})"
+                gaps.append(f"{node} did not read {len(keys)} of the keys that it had served before, such as {example}")
+        return gaps
+
+    def _list_abandoned_keys(self, node: Node) -> list[Key]:
+        """Return the keys that the node has served, and now refuses. They are damaged, unless a shard has moved."""
+        refused = [key for key in self._keys if node in self._errors[key]]
+        if not refused:
+            return []
+        served: set[Key] = set()
+        for event in self._events:
+            if event.type == "ok" and self._session.test.find_node(event.process) == node:
+                served.update(self._workload.find_keys(event))
+        return [key for key in refused if key in served]
 
     def describe_difference(self) -> str | None:
         """Return which nodes have what, for the earliest key on which they differ."""

@@ -128,8 +128,10 @@ class Session:
     def probing(self) -> Iterator[None]:
         """Record that the operations within this block are probes, and not those of the workload's generators."""
         first_index = len(self.recorder)
-        yield
-        self.observations.probe_spans.append(range(first_index, len(self.recorder)))
+        try:
+            yield
+        finally:
+            self.observations.probe_spans.append(range(first_index, len(self.recorder)))
 
     def note_beginning(self) -> None:
         """Note that the schedule of faults and operations begins now, unless the first start had a crash."""

@@ -53,11 +53,11 @@ async def warm_up(session: Session, clients: NodeClients) -> list[Node]:
     return [node for node in session.test.nodes if node in answering]
 
 
-async def tour_keys(session: Session, clients: NodeClients, nodes: Sequence[Node]) -> int:
-    """Take the keys of the last main phase through the nodes. Return for how many the recovery timeout left no time."""
+async def tour_keys(session: Session, clients: NodeClients, nodes: Sequence[Node]) -> None:
+    """Take the keys of the last main phase through the nodes, until the recovery timeout. Record what is left out."""
     workload = session.audited_workload
-    if not isinstance(workload, Tours) or len(nodes) < 2:
-        return 0
+    if not isinstance(workload, Tours) or not session.pace.retires_keys or len(session.test.client_nodes) < 2:
+        return
     events = session.recorder.peek(session.first_event)
     recent = [event for event in events if event.time > session.observations.final_end_ns]
     keys = {event.key for event in recent if isinstance(event.key, int) and workload.shows_success(event)}
@@ -77,9 +77,16 @@ async def tour_keys(session: Session, clients: NodeClients, nodes: Sequence[Node
                 if node in working:
                     working.remove(node)
 
-    with session.probing():
-        await clients.on_all(range(len(nodes)), run_tours)
-    return len(remaining) if len(working) > 1 else 0
+    if len(working) > 1:
+        with session.probing():
+            await clients.on_all(range(len(nodes)), run_tours)
+
+    if clients.now_s() >= deadline_s:
+        session.observations.untoured_keys.update(remaining)
+    if keys:
+        # If only the leader serves, its followers have no copies that a client could see.
+        expected = session.test.client_nodes if session.successes.shared_kinds else nodes
+        session.observations.untoured_nodes.update(node for node in expected if node not in working)
 
 
 def _list_stops(clients: NodeClients, key: int, nodes: Sequence[Node], lane: int) -> list[Stop]:

@@ -22,6 +22,7 @@ ROLES = [  # which node serves what; all are correct
     "followers-read",  # they serve reads and watches, but refuse updates
     "moving-leader",  # each node leads in turn, and the last one stays; followers refuse
     "shards",  # a node refuses a key unless `key % nodes` is its index
+    "witness",  # the last node refuses everything
 ]
 
 AILMENTS = [
@@ -35,6 +36,8 @@ AILMENTS = [
     "no-scans",
     "no-watches",
     "unreadable-key",  # for reads of the second key that has data; a verdict could name the first by chance
+    "unreadable-keys",  # and of the next nine
+    "old-locks",  # for `acquire` of some keys that have data
     # Answers that are no successes:
     "aborts",
     "aborts-overlaps",  # of transactions that overlap in time, none commits; n1 only
@@ -177,6 +180,12 @@ class Operations:
             return False
         self.write(key, new)
         return True
+
+    def acquire(self, key, owner):
+        return self.cas(key, None, owner)
+
+    def release(self, key, owner):
+        return self.cas(key, owner, None)
 
     def put(self, key, name, value):
         return self.append(key, [name, value]) + 1
@@ -343,6 +352,8 @@ class Node:
             case "followers-hang" if is_follower:
                 report(self._roles)
                 threading.Event().wait()
+            case "witness" if self._name == self._names[-1]:
+                refuse(self._roles)
             case "shards":
                 owners = {self._names[key % len(self._names)] for key in list_keys(method, arguments)}
                 if owners != {self._name}:
@@ -360,6 +371,8 @@ class Node:
             "no-scans": method == "scan",
             "no-watches": method == "changes",
         }
+        if self._ailment == "old-locks" and method == "acquire":
+            return self._has_old_key(list_keys(method, arguments), count=3)
         return refusals.get(self._ailment, False)
 
     def _read(self, method, arguments):
@@ -368,6 +381,8 @@ class Node:
             time.sleep(SLOW_READ_S)
         keys = list_keys(method, arguments)
         if self._ailment == "unreadable-key" and self._has_old_key(keys, count=1):
+            refuse(self._ailment)
+        if self._ailment == "unreadable-keys" and self._has_old_key(keys, count=10):
             refuse(self._ailment)
         current = self._execute(method, arguments)
         horizon_s = self._find_horizon_s(keys)

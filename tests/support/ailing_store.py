@@ -13,7 +13,7 @@ from splitbrain import NodeStatus, System
 
 class AilingStore(System):
     workloads = (
-        *("register", "cas-register", "set", "set-full", "counter", "log"),
+        *("register", "cas-register", "set", "set-full", "counter", "log", "lock"),
         *("watch", "scan", "feed", "list-append", "rw-register", "predicate"),
     )
     settings = ailing_server.SETTINGS
@@ -67,6 +67,8 @@ class Client(Connection):
     total = partialmethod(Connection.call, "total")
     append = partialmethod(Connection.call, "append")
     poll = partialmethod(Connection.call, "poll")
+    acquire = partialmethod(Connection.call, "acquire")
+    release = partialmethod(Connection.call, "release")
     put = partialmethod(Connection.call, "put")
     delete = partialmethod(Connection.call, "delete")
     scan = partialmethod(Connection.call, "scan")

@@ -5,6 +5,7 @@ from then on.
 """
 
 import re
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -161,6 +162,54 @@ def test_keys_that_slow_reads_leave_out_are_reported_and_do_not_fail_the_run(run
     assert 0 < audit.keys_by_node["n2"] < audit.keys
     assert audit.keys_by_node["n3"] == audit.keys, "a slow node must not use up the time of the others"
     assert "audit" in run.results.warnings
+
+
+@pytest.mark.local
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "slow_node"), [(3, "n2"), (1, "n1")])
+def test_the_converged_reads_of_a_slow_node_end_at_the_recovery_timeout(run_store, nodes, slow_node):
+    options = {**REAL_NODES, "recovery_timeout": 4, "nodes": nodes, "scenario": restart(slow_node)}
+    run = run_store("counter", "Eventual", ailment="slow-reads", **options, **SEVERAL_KEYS)
+    assert_struck(run, "slow-reads", slow_node)
+    run.assert_valid()
+    audit = run.results.audit
+    reads = [event for event in run.events if event.f == "final-read" and event.type == "ok"]
+    assert len({event.key for event in reads}) == audit.keys
+    by_client = Counter(event.process for event in reads if find_node(run, event) == slow_node)
+    assert max(by_client.values()) < audit.keys
+    assert audit.left_out > 0
+
+
+@pytest.mark.integration
+def test_a_node_that_need_not_serve_but_refuses_its_old_keys_is_unconfirmed(run_store):
+    run = run_store(roles="witness", ailment="unreadable-keys")
+    assert_struck(run, "unreadable-keys")
+    run.assert_valid()
+    [gap] = run.results.audit.unconfirmed
+    assert "n2" in gap
+    assert "because of unreadable-keys" in gap
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("nodes", sweep([2, 3]))
+def test_a_node_whose_errors_end_the_tour_of_locks_is_unconfirmed(run_store, nodes):
+    run = run_store("lock", ailment="old-locks", nodes=nodes)
+    assert_struck(run, "old-locks")
+    run.assert_valid()
+    [gap] = run.results.audit.unconfirmed
+    assert re.findall(r"\bn\d\b", gap) == ["n2"]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("roles", "serving"), sweep([("equal", NODES), ("followers-refuse", {"n1"})]))
+def test_a_lock_counts_as_read_through_a_node_that_says_that_it_is_held(run_store, roles, serving):
+    run = run_store("lock", "WithLeader", roles=roles, scenario=restart("n2", after="1s"))
+    run.assert_valid()
+    healed = max(event.index for event in run.events if event.process == "nemesis")
+    asked = {event.key for event in run.events[healed:] if event.f == "acquire" and event.error == "refused"}
+    for node in serving:
+        assert run.results.audit.keys_by_node[node] >= len(asked) > 0
+    assert not run.results.audit.unconfirmed
 
 
 def test_a_node_without_clients_is_unconfirmed(run_store):
@@ -344,6 +393,15 @@ def test_nodes_that_served_only_while_they_led_need_not_serve(run_store, adapter
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("nodes", sweep([2, 3]))
+def test_a_roll_call_allows_for_a_leader_that_has_moved(run_store, nodes):
+    run = run_store(roles="moving-leader", nodes=nodes, scenario=restart("n1"), revision=CLOSING_AUDIT)
+    writes = [event for event in list_before_faults(run) if event.type == "ok" and event.f == "write"]
+    assert len({find_node(run, event) for event in writes}) == nodes
+    assert run.results.checks["recovery"].verdict == "valid", run.reason
+
+
+@pytest.mark.integration
 @pytest.mark.parametrize(("workload", "kind"), sweep([("register", "write"), ("set", "add"), ("log", "append")]))
 def test_a_node_need_serve_only_its_shard(run_store, workload, kind):
     run = run_store(workload, roles="shards", **SEVERAL_KEYS)
@@ -351,6 +409,7 @@ def test_a_node_need_serve_only_its_shard(run_store, workload, kind):
     run.assert_valid()
     assert find_confirmed_nodes(run, kind) == NODES
     assert sum(run.results.audit.keys_by_node.values()) == run.results.audit.keys
+    assert not run.results.audit.unconfirmed
 
 
 @pytest.mark.slow
