@@ -203,12 +203,15 @@ def test_a_node_whose_errors_end_the_tour_of_locks_is_unconfirmed(run_store, nod
 @pytest.mark.integration
 @pytest.mark.parametrize(("roles", "serving"), sweep([("equal", NODES), ("followers-refuse", {"n1"})]))
 def test_a_lock_counts_as_read_through_a_node_that_says_that_it_is_held(run_store, roles, serving):
-    run = run_store("lock", "WithLeader", roles=roles, scenario=restart("n2", after="1s"))
+    run = run_store("lock", "WithLeader", roles=roles, scenario=["wait 2s", "start kill on n2"])
     run.assert_valid()
     healed = max(event.index for event in run.events if event.process == "nemesis")
-    asked = {event.key for event in run.events[healed:] if event.f == "acquire" and event.error == "refused"}
     for node in serving:
-        assert run.results.audit.keys_by_node[node] >= len(asked) > 0
+        own = [event for event in run.events[healed + 1 :] if find_node(run, event) == node]
+        changed = {event.key for event in own if event.type == "ok"}
+        refused = {event.key for event in own if event.error == "refused"}
+        assert refused
+        assert run.results.audit.keys_by_node[node] == len(changed | refused)
     assert not run.results.audit.unconfirmed
 
 
