@@ -52,7 +52,7 @@ def test_what_is_named_and_cannot_happen_is_refused(simulated, nemesis, name):
     ],
 )
 def test_the_gate_fails_if_no_seed_had_what_is_named(splitbrain, nemesis, seeds, unmet):
-    options = "--env sim --nodes 3 --time-limit 4 --interval 1 --rate 20 --jobs 1"
+    options = "--env sim --nodes 3 --time-limit 15 --interval 1 --rate 20 --jobs 1"
     assert splitbrain("campaign", *options.split(), "--nemesis", nemesis, "--seeds", seeds)[0] == 0
     code, out, _ = splitbrain("gate", the_campaign(Path("store")), "--json")
     findings = json.loads(out)["findings"]
