@@ -14,7 +14,8 @@ from splitbrain.checkers.history import Key
 from splitbrain.harness.definition.revisions import RETIRED_KEYS
 from splitbrain.harness.run.actors import Actors
 from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations, poll_exits
+from splitbrain.harness.run.exit_watch import ExitWatch
+from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations
 from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.probes import Probes
 from splitbrain.harness.run.replicas import ReplicaReads
@@ -35,10 +36,10 @@ async def survey(session: Session, actors: Actors) -> None:
 
 
 class Auditor:
-    """The audit of the final phase that begins now. It gives up once there are more exits than `exit_count`."""
+    """The audit of the final phase that begins now. It gives up if a node exits."""
 
     def __init__(
-        self, session: Session, workload: Auditable, driver: Driver, clients: NodeClients, exit_count: int
+        self, session: Session, workload: Auditable, driver: Driver, clients: NodeClients, exits: ExitWatch
     ) -> None:
         self.left_out: set[Key] = set()
         self.unconfirmed: list[str] = []
@@ -47,7 +48,8 @@ class Auditor:
         self._workload = workload
         self._driver = driver
         self._clients = clients
-        self._exit_count = exit_count
+        self._exits = exits
+        self._exit_count = len(session.cluster.exits.seen)
         self._healed_index = len(session.recorder)
         self._nodes = [node for node in session.test.client_nodes if node not in session.observations.absent]
 
@@ -77,7 +79,7 @@ class Auditor:
         """Return whether no kind of operation has failed."""
         session = self._session
         observations = self._observations
-        on_probed_keys = FinalOperations(session, self._driver, first_event=len(session.recorder))
+        on_probed_keys = FinalOperations(session, self._driver, len(session.recorder), self._exits)
         probes = Probes(session, self._workload, self._clients, self._nodes)
         observations.unrecovered = await probes.confirm(self._healed_index, self._has_exit)
         self.unconfirmed += probes.unconfirmed
@@ -93,7 +95,7 @@ class Auditor:
         return True
 
     async def _has_exit(self) -> bool:
-        return bool(await poll_exits(self._session.cluster, self._exit_count))
+        return bool(await self._exits.poll(self._exit_count))
 
     async def _read_replicas(self) -> None:
         """Read every key through every node, unless that would change the key."""

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.models.properties import FINAL_READ
-from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import (
@@ -31,6 +30,7 @@ from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.exit_watch import ExitWatch
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.base import CatchesUp
 from splitbrain.harness.workloads.pace import Pace
@@ -48,19 +48,11 @@ _MIN_FRUITLESS_ATTEMPTS = 6
 """How often the keys that are left are retried even after the deadline, if the cluster answers at all."""
 
 
-async def poll_exits(cluster: Cluster, count: int = 0) -> list[Node]:
-    """Return the nodes that should run, but have exited after the first `count` exits."""
-    if not cluster.environment.policy.watches_exits:
-        return []
-    await cluster.exits.poll()
-    exited = {node_exit.node for node_exit in cluster.exits.seen[count:]}
-    return [node for node in cluster.list_required() if node in exited]
-
-
 class FinalOperations:
     """The final operations on the keys that the history has from the index `first_event` on."""
 
-    def __init__(self, session: Session, driver: Driver, first_event: int) -> None:
+    def __init__(self, session: Session, driver: Driver, first_event: int, exits: ExitWatch | None = None) -> None:
+        self.exits = exits or ExitWatch(session.cluster, session.test.recovery_limit_s)
         self._driver = driver
         self._test = session.test
         self._cluster = session.cluster
@@ -88,7 +80,7 @@ class FinalOperations:
             fruitless = fruitless + 1 if len(unserved) >= len(asked) else 0
 
             is_over = self._now_ns() >= deadline_ns and not self._deserves_more_time(deadline_ns, fruitless)
-            if is_over or (unserved and await poll_exits(self._cluster, exit_count)):
+            if is_over or (unserved and await self.exits.poll(exit_count)):
                 return workload.starved(keys, recorder.events(first_index))
             if unserved and (fruitless or not self._pace.retires_keys):
                 await self.pause_since(began_ns)
@@ -139,9 +131,8 @@ class FinalOperations:
             return
 
         def has_exit() -> bool:
-            return any(node_exit.node in required for node_exit in cluster.exits.seen[exit_count:])
+            return bool(self.exits.list_exited(exit_count))
 
-        required = cluster.list_required()
         present = set(self._test.client_nodes).difference(cluster.damaged.absent)
         generator = workload.catch_up_generator(self._build_pace(), limit_s)
         await self._driver.drive(Until(has_exit, _restrict(generator, self._test.list_threads(present))))

@@ -29,7 +29,8 @@ from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.actors import Actors
-from splitbrain.harness.run.final_reads import FinalReads, start_after_expected_exits
+from splitbrain.harness.run.exit_watch import start_after_expected_exits
+from splitbrain.harness.run.final_reads import FinalReads
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.base import Problem
 

@@ -3,38 +3,32 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import count
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.audit import summarize_audit
-from splitbrain.harness.checks.exit_policy import ExitPolicy
-from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.audit import Auditor
 from splitbrain.harness.run.driver import Driver, Worker
-from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations, poll_exits
+from splitbrain.harness.run.exit_watch import start_after_expected_exits
+from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations
 from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.roll_call import RollCall, list_silent_nodes
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.run.tour import tour_keys, warm_up
 from splitbrain.harness.systems.base import Problem
 
+_MAX_INTERRUPTED_AUDITS = 3
+"""An exit may do damage, so an audit begins again after it. After this many, it continues despite expected exits."""
+
 _NOT_AUDITED = (
     "the custom workload takes no part in audits, so it is not confirmed that every kind of operation succeeds again, "
     "or that every node has every key"
 )
-
-
-async def start_after_expected_exits(cluster: Cluster) -> None:
-    """Start the nodes whose last exit is one that the adapter expects."""
-    if cluster.system.expected_exits and cluster.environment.policy.watches_exits:
-        await cluster.exits.poll()
-        last_exits = {node_exit.node: node_exit for node_exit in cluster.exits.seen}
-        is_expected = ExitPolicy.from_system(cluster.system).is_expected
-        await cluster.on_all([node for node, last in last_exits.items() if is_expected(last)], cluster.start)
 
 
 class FinalReads:
@@ -49,6 +43,7 @@ class FinalReads:
         self._recorder = session.recorder
         self._observations = session.observations
         self._operations = FinalOperations(session, driver, session.first_event)
+        self._exits = self._operations.exits
         self._clients = NodeClients(session, driver, workers)
         self._auditor: Auditor | None = None
 
@@ -56,7 +51,7 @@ class FinalReads:
         """Record which keys the cluster does not serve under its lasting faults, and why it may be right not to."""
         cluster = self._cluster
         began_ns = self._now_ns()
-        await poll_exits(cluster)
+        await self._exits.poll()
         lost = await cluster.list_lost(cluster.list_required())
         deadline_ns = ONE_ATTEMPT if lost else began_ns + int(self._test.recovery_limit_s * 1e9)
         await warm_up(self._session, self._clients)
@@ -94,7 +89,7 @@ class FinalReads:
         end_ns = began_ns + int(limit_s * 1e9)
         exited = list[Node]()
         healed_index = len(self._recorder)
-        while True:
+        for attempt in count(1):
             problem = await cluster.wait_healthy(max(end_ns - self._now_ns(), 0) / 1e9)
             if problem is None:
                 still_down = [node for node in exited if not await cluster.environment.is_running(node)]
@@ -105,7 +100,11 @@ class FinalReads:
             exited = await self._read_keys(end_ns, limit_s, audits)
             if problem is not None or not exited:
                 break
-            if self._now_ns() >= end_ns:
+            is_overdue = self._now_ns() >= end_ns
+            if (is_overdue or attempt >= _MAX_INTERRUPTED_AUDITS) and self._can_supervise(exited, began_ns):
+                self._exits.supervises = True
+                end_ns = self._now_ns() + int(limit_s * 1e9)
+            elif is_overdue:
                 self._observations.unrecovered = await self._describe_exits(exited)
                 break
             await start_after_expected_exits(cluster)
@@ -115,6 +114,13 @@ class FinalReads:
         if self._has_failed or self._observations.lag:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
             cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), began_ns)
+
+    def _can_supervise(self, exited: Sequence[Node], since_ns: int) -> bool:
+        """Return whether the nodes may have exited only because an audit takes long: as expected, and after serving."""
+        if self._auditor is None or self._exits.supervises:
+            return False
+        have_served = all(self._cluster.served_ns.get(node, -1) >= since_ns for node in exited)
+        return have_served and self._exits.are_expected(exited)
 
     async def _run_system_probe(self, limit_s: float) -> None:
         observations = self._observations
@@ -138,10 +144,10 @@ class FinalReads:
         observations = self._observations
         began_ns = self._now_ns()
         deadline_ns = self._choose_deadline_ns(began_ns, end_ns, limit_s)
-        await poll_exits(cluster)
+        await self._exits.poll()
         exit_count = len(cluster.exits.seen)
         if audits and session.audited_workload is not None:
-            self._auditor = Auditor(session, session.audited_workload, self._driver, self._clients, exit_count)
+            self._auditor = Auditor(session, session.audited_workload, self._driver, self._clients, self._exits)
 
         answering = await warm_up(session, self._clients)
         if observations.unrecovered is None:
@@ -163,7 +169,7 @@ class FinalReads:
         if self._has_failed:
             cluster.ledger.doubt_recovery(self._find_client_doubt(), began_ns)
         observations.silent = list_silent_nodes(session, began_ns) if needs_each_node and not self._has_failed else []
-        return await poll_exits(cluster, exit_count)
+        return await self._exits.poll(exit_count)
 
     async def _look_at_replicas(self, exit_count: int, limit_s: float) -> None:
         """Do what follows once some node has served each key."""

@@ -12,7 +12,7 @@ from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.driver import Worker
-from splitbrain.harness.run.final_operations import FinalOperations, poll_exits
+from splitbrain.harness.run.final_operations import FinalOperations
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
@@ -73,7 +73,7 @@ class RollCall:
             attempts = [event for event in self._recorder.events(first_index) if event.f in shared]
             asked = {self._test.find_node(event.process) for event in attempts}
             broken = [node for node in silent if node in required and node in asked]
-            if not broken or self._now_ns() >= deadline_ns or await poll_exits(cluster, exit_count):
+            if not broken or self._now_ns() >= deadline_ns or await self._operations.exits.poll(exit_count):
                 break
             self._close_clients(broken)  # they may be stuck on connections from before the faults
             await self._operations.pause_since(began_ns)

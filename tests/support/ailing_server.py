@@ -38,6 +38,9 @@ AILMENTS = [
     "unreadable-key",  # for reads of the second key that has data; a verdict could name the first by chance
     "unreadable-keys",  # and of the next nine
     "old-locks",  # for `acquire` of some keys that have data
+    # Exits, with `EXIT_STATUS`:
+    "wears-out",  # after `MAX_REQUESTS`
+    "exits-on-update",
     # Answers that are no successes:
     "aborts",
     "aborts-overlaps",  # of transactions that overlap in time, none commits; n1 only
@@ -75,6 +78,8 @@ READ_STEPS = ("r", "select")
 
 DELAY_S = 2.0
 """How long a passing ailment lasts, and how far a lagging node is behind."""
+EXIT_STATUS = 7
+MAX_REQUESTS = 8
 TERM_S = 0.6
 SLOW_READ_S = 0.5
 TRANSACTION_S = 0.03
@@ -290,6 +295,7 @@ class Node:
         self._primary = (addresses[PRIMARY], port)
         self._roles = roles
         self._started_s = time.time()
+        self._request_count = 0
 
         directory = Path(data)
         directory.mkdir(exist_ok=True)
@@ -319,6 +325,7 @@ class Node:
         if method == "relayed":
             return self._database.execute(*arguments)
 
+        self._exit_if_due(method, arguments)
         self._enforce_role(method, arguments)
         if self._is_refused(method, arguments, connected_s):
             refuse(self._ailment)
@@ -332,6 +339,13 @@ class Node:
         if is_update(method, arguments):
             return self._execute(method, arguments)
         return self._read(method, arguments)
+
+    def _exit_if_due(self, method, arguments):
+        self._request_count += 1
+        is_due = {"wears-out": self._request_count > MAX_REQUESTS, "exits-on-update": is_update(method, arguments)}
+        if is_due.get(self._ailment):
+            report(self._ailment)
+            os._exit(EXIT_STATUS)
 
     def _find_term(self):
         if self._roles != "moving-leader":

@@ -18,6 +18,7 @@ class AilingStore(System):
     )
     settings = ailing_server.SETTINGS
     definite = (RefusedError,)
+    expected_exits = (ailing_server.EXIT_STATUS,)
     has_failover = False
 
     def files(self, node, nodes):

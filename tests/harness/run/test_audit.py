@@ -341,6 +341,24 @@ def test_an_operation_that_never_worked_need_not_recover(run_store, workload, ai
     assert not find_confirmed_nodes(run, kind)
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("workload", sweep(["register", "set", "list-append"]))
+@pytest.mark.parametrize("nodes", sweep([1, 3]))
+def test_an_audit_outlasts_a_node_that_is_expected_to_exit_regularly(run_store, nodes, workload):
+    node = f"n{nodes}"
+    run = run_store(workload, ailment="wears-out", nodes=nodes, scenario=restart(node), concurrency="18", rate=100)
+    assert_struck(run, "wears-out", node)
+    run.assert_valid()
+    assert run.results.audit.keys_by_node[node] == run.results.audit.keys > ailing_server.MAX_REQUESTS
+
+
+@pytest.mark.integration
+def test_an_expected_exit_does_not_excuse_a_node_that_takes_no_update(run_store):
+    run = run_store(ailment="exits-on-update", recovery_timeout=2)
+    assert_struck(run, "exits-on-update")
+    assert_failed(run, "recovery")
+
+
 # -- nodes with different roles
 
 

@@ -1,0 +1,59 @@
+"""Notice the nodes that exit during the final phase, and start those whose exit the adapter expects."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.environments.base import Node
+
+
+async def start_after_expected_exits(cluster: Cluster) -> None:
+    """Start the nodes whose last exit is one that the adapter expects."""
+    if cluster.system.expected_exits and cluster.environment.policy.watches_exits:
+        await cluster.exits.poll()
+        await cluster.on_all(_list_expected(cluster), cluster.start)
+
+
+def _list_expected(cluster: Cluster) -> list[Node]:
+    last_exits = {node_exit.node: node_exit for node_exit in cluster.exits.seen}
+    is_expected = ExitPolicy.from_system(cluster.system).is_expected
+    return [node for node, last in last_exits.items() if is_expected(last)]
+
+
+class ExitWatch:
+    """Tells whether an exit has interrupted the final reads, which then have to begin again.
+
+    A node that is expected to exit regularly may never stay up for a whole audit. So once the watch `supervises`, it
+    starts such a node itself, gives the cluster `limit_s` to become healthy, and lets the reads continue.
+    """
+
+    def __init__(self, cluster: Cluster, limit_s: float) -> None:
+        self.supervises = False
+        self._cluster = cluster
+        self._limit_s = limit_s
+        self._handled_count = 0
+
+    async def poll(self, count: int = 0) -> list[Node]:
+        """Look for new exits, and return the nodes of `list_exited`."""
+        cluster = self._cluster
+        if not cluster.environment.policy.watches_exits:
+            return []
+        await cluster.exits.poll()
+        if self.supervises and self.are_expected(self.list_exited(count)):
+            seen_count = len(cluster.exits.seen)
+            await start_after_expected_exits(cluster)
+            if await cluster.wait_healthy(self._limit_s) is None:
+                self._handled_count = seen_count
+        return self.list_exited(count)
+
+    def list_exited(self, count: int) -> list[Node]:
+        """Return the nodes that should run, but have exited after the first `count` exits."""
+        exits = self._cluster.exits.seen[max(count, self._handled_count) :]
+        exited = {node_exit.node for node_exit in exits}
+        return [node for node in self._cluster.list_required() if node in exited]
+
+    def are_expected(self, exited: Sequence[Node]) -> bool:
+        """Return whether there are such nodes, and the adapter expects the last exit of each."""
+        return bool(exited) and set(exited).issubset(_list_expected(self._cluster))
