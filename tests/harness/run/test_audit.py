@@ -57,10 +57,10 @@ def restart(node, *, before="2s", after="500ms"):
 
 
 def sweep(cases, *, always=1):
-    """Return parameters of which only the first `always` run for every change. The others run at night."""
+    """Return parameters of which only the first `always` run for every change. The others take turns at night."""
     rows = [case if isinstance(case, tuple) else (case,) for case in cases]
     regular = [pytest.param(*row) for row in rows[:always]]
-    nightly = [pytest.param(*row, marks=pytest.mark.slow) for row in rows[always:]]
+    nightly = [pytest.param(*row, marks=[pytest.mark.slow, pytest.mark.rotated]) for row in rows[always:]]
     return regular + nightly
 
 
