@@ -17,6 +17,7 @@ get, lock, state = os.environ.get, threading.Lock(), {}
 
 def ask(address, request):
     with socket.create_connection(address, 0.4 if get("CACHE") else 0.8) as server:
+        server.settimeout(0.8)  # a cache must not take a slow answer for a partition
         server.sendall(json.dumps(request).encode() + b"\n")
         return json.loads(server.makefile().readline())
 
