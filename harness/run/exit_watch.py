@@ -34,6 +34,13 @@ class ExitWatch:
         self._cluster = cluster
         self._limit_s = limit_s
         self._handled_count = 0
+        self._is_interrupted = False
+
+    async def begin_attempt(self) -> int:
+        """Note that the final reads begin, and return the number of exits so far."""
+        await self.poll()
+        self._is_interrupted = False
+        return len(self._cluster.exits.seen)
 
     async def poll(self, count: int = 0) -> list[Node]:
         """Look for new exits, and return the nodes of `list_exited`."""
@@ -41,12 +48,16 @@ class ExitWatch:
         if not cluster.environment.policy.watches_exits:
             return []
         await cluster.exits.poll()
-        if self.supervises and self.are_expected(self.list_exited(count)):
+        if self.supervises and not self._is_interrupted and self.are_expected(self.list_exited(count)):
             seen_count = len(cluster.exits.seen)
             await start_after_expected_exits(cluster)
             if await cluster.wait_healthy(self._limit_s) is None:
                 self._handled_count = seen_count
-        return self.list_exited(count)
+        exited = self.list_exited(count)
+        if exited:
+            # The caller gives up, so no later restart may let this attempt count as complete.
+            self._is_interrupted = True
+        return exited
 
     def list_exited(self, count: int) -> list[Node]:
         """Return the nodes that should run, but have exited after the first `count` exits."""

@@ -144,8 +144,7 @@ class FinalReads:
         observations = self._observations
         began_ns = self._now_ns()
         deadline_ns = self._choose_deadline_ns(began_ns, end_ns, limit_s)
-        await self._exits.poll()
-        exit_count = len(cluster.exits.seen)
+        exit_count = await self._exits.begin_attempt()
         if audits and session.audited_workload is not None:
             self._auditor = Auditor(session, session.audited_workload, self._driver, self._clients, self._exits)
 
