@@ -1,78 +1,106 @@
-"""An adapter without `status` that supports as many faults as possible. `--tuning defect=NAME` breaks the set-up."""
+"""An adapter without `status` for all workloads and most faults. `--tuning defect=NAME` breaks the set-up."""
 
 import json
-import socket
+import os
+from functools import cached_property, partialmethod
 from pathlib import Path
 
-from splitbrain import Fault, System
+from ailing_server import Connection, RefusedError
+from matrix_faults import SERVER_FILES, SHARED_VARIABLE, VICTIM, Maintenance, Poison
+from matrix_store import MemoryStore
 
-VICTIM = "n2"
-"""The node that has the defects `crash` and `deaf`."""
+from splitbrain import System
+from splitbrain.harness.workloads import WORKLOADS
+
+SETTINGS = {
+    "defect": ("none", "bypass", "crash", "lost-update", "deaf", "refusal", "late-crash", "abort", "mute"),
+    "poisoned": ("by-fault", "from-start"),
+    "lifetime": ("from-ready", "from-launch"),
+    "clusters": ("all", "first", "later"),
+    "transactions": ("lists", "registers"),  # a step that reads does not say which it expects
+    "isolation": ("strict-serializable",),
+}
 
 
 class Client:
-    def __init__(self, node):
-        self.socket = socket.create_connection((node.address, node.port), 0.9)
-        self.replies = self.socket.makefile()
+    def __init__(self, connection):
+        self._connection = connection
+        self._cursors = {}
 
-    def read(self, *request):
-        self.socket.sendall(json.dumps(request).encode() + b"\n")
-        return json.loads(self.replies.readline())
+    def call(self, *request):
+        return self._connection.call(*request)
 
-    def write(self, key, value):
-        self.read(key, value)
+    def watch(self, key, slot, after):
+        if after is not None:
+            self._cursors[slot] = after
+        reply = self.call("changes", key, self._cursors[slot])
+        self._cursors[slot] += len(reply["events"])
+        return reply
 
     def close(self):
-        self.replies.close()
-        self.socket.close()
+        self._connection.close()
 
 
-class Elsewhere:
-    """Stands for a client whose default endpoint is another, healthy cluster."""
-
-    values = {}  # noqa: RUF012
-
-    def read(self, key):
-        return self.values.get(key)
-
-    def write(self, key, value):
-        self.values[key] = value
+# All other methods only pass their arguments on. A new one fails until `matrix_store.Operations` has it.
+for workload in WORKLOADS:
+    for method in WORKLOADS[workload].calls:
+        if not hasattr(Client, method):
+            setattr(Client, method, partialmethod(Client.call, method))
 
 
-class Maintenance(Fault):
-    may_crash = True
+class Elsewhere(MemoryStore):
+    """Stands for the connection of a client whose default endpoint is another, healthy cluster."""
 
-    def start(self, node, nodes):
-        return node.stop()
+    def call(self, method, *arguments):
+        result, _ = self.execute(method, arguments)
+        return result
 
-
-class Poison(Fault):
-    """Sends the request at which the defect `crash` strikes, so that a scenario decides when. It excuses nothing."""
-
-    def start(self, node, nodes):
-        with socket.create_connection((node.address, node.port), 5) as connection:
-            connection.sendall(b"poison\n")
-        return True
+    def close(self):
+        pass
 
 
 class Matrix(System):
-    settings = {"defect": ("none", "bypass", "crash", "deaf")}  # noqa: RUF012
+    workloads = tuple(WORKLOADS)
+    settings = SETTINGS
+    definite = (RefusedError,)
     faults = (Maintenance, Poison)
     tolerated_faults = ("wipe",)
-    logs = ("node.log", "registers")  # or the harness reports that power failures miss the registers
+    logs = ("node.log", "store")  # or the harness reports that power failures miss the store
+    shares_store = False
+
+    @property
+    def _has_registers(self):
+        return self.tuning["transactions"] == "registers"
+
+    @cached_property
+    def _elsewhere(self):
+        return Elsewhere(self._has_registers)
 
     def files(self, node, nodes):
-        return {"server.py": Path(__file__).with_name("matrix_server.py").read_text()}
+        return {name: Path(__file__).with_name(name).read_text() for name in SERVER_FILES}
 
     def command(self, node, nodes):
-        defect = self.tuning["defect"] if node.name == VICTIM else "none"
-        return [node.python, "server.py", node.name, str(node.port), defect, *(peer.address for peer in nodes)]
+        parameters = {
+            "name": node.name,
+            "addresses": {peer.name: peer.address for peer in nodes},
+            "port": node.port,
+            "defect": self.tuning["defect"],
+            "has_registers": self._has_registers,
+            "is_poisoned": node.name == VICTIM and self.tuning["poisoned"] == "from-start",
+            "counts_from_launch": self.tuning["lifetime"] == "from-launch",
+            "shared": os.environ.get(SHARED_VARIABLE),
+            "has_failover": self.shares_store,
+            "clusters": self.tuning["clusters"],
+        }
+        return [node.python, "-B", "matrix_server.py", json.dumps(parameters)]
 
     def upgrade_command(self, node, nodes):
         return ["env", "VERSION=2", *self.command(node, nodes)]
 
     def client(self, node, nodes):
-        return Elsewhere() if self.tuning["defect"] == "bypass" else Client(node)
+        if self.tuning["defect"] == "bypass":
+            return Client(self._elsewhere)
+        return Client(Connection(node.address, node.port))
 
     def add_member(self, node, nodes):
         """The nodes need no list of members, and have no leader."""
@@ -82,6 +110,19 @@ class Matrix(System):
 
     def transfer(self, environment, member, timeout_s):
         return True
+
+
+class FixedPrimary(Matrix):
+    """Keeps the episodes of `explore` from waiting for an update while the first node is away."""
+
+    has_failover = False
+    faults = ()
+
+
+class FailingOver(Matrix):
+    shares_store = True
+    exclude_faults = ("disk",)  # a power failure would miss the shared store, which makes a run inconclusive
+    faults = ()
 
 
 class Unpromising(Matrix):
