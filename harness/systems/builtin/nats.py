@@ -173,6 +173,24 @@ async def _create_stream(
         await connection.close()
 
 
+async def _subscribe(jetstream: JetStreamContext, subject: str, after: int) -> JetStreamContext.PushSubscription:
+    """Return an ordered consumer of the subject's messages after that sequence number."""
+    from nats.js.api import ConsumerConfig, DeliverPolicy
+
+    config = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
+    subscription = await jetstream.subscribe(
+        subject, stream=_LOG_STREAM, config=config, ordered_consumer=True, idle_heartbeat=_HEARTBEAT_S
+    )
+    # When heartbeats or messages go missing, nats-py asks for a new consumer that starts after the last message. Until
+    # there is one, it takes that position for 0, and has no public way to set it. Filtering the events instead would
+    # hide a server that repeats them.
+    position = subscription._sub._jsi
+    assert position is not None, "every subscription of JetStream has this state"
+    if not position._sseq:
+        position._sseq = after
+    return subscription
+
+
 class NatsClient:
     """A client of one node, which hands requests on to the leader."""
 
@@ -249,8 +267,6 @@ class NatsClient:
         return {"revision": revision, "items": items}
 
     async def watch(self, key: object, slot: int, after: int | None) -> dict[str, object]:
-        from nats.js.api import ConsumerConfig, DeliverPolicy
-
         jetstream = await self._open()
         prefix = f"{_LOG_PREFIX}{key}."
         if self._connection is None or self._connection.is_closed:  # its subscriptions would just stay silent
@@ -258,10 +274,7 @@ class NatsClient:
         if after is not None:
             if slot in self._streams:
                 await self._streams.pop(slot).unsubscribe()
-            config = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
-            self._streams[slot] = await jetstream.subscribe(
-                f"{prefix}*", stream=_LOG_STREAM, config=config, ordered_consumer=True, idle_heartbeat=_HEARTBEAT_S
-            )
+            self._streams[slot] = await _subscribe(jetstream, f"{prefix}*", after)
         stream = self._streams[slot]
         events = list[object]()
         if not stream.pending_msgs:

@@ -6,7 +6,7 @@ import asyncio
 import shutil
 import socket
 import subprocess
-from contextlib import closing, contextmanager
+from contextlib import AsyncExitStack, closing, contextmanager
 
 import pytest
 
@@ -86,6 +86,57 @@ def test_the_logs_of_nats_share_the_sequence_numbers_of_a_stream(nats_node, read
     operations += [("poll", 1, 0), ("poll", 1, 2), ("poll", 1, 4)]
     results = [call_nats(nats_node, *operation, direct=reads == "direct") for operation in operations]
     assert results == [[], 1, 2, 3, [(1, "a"), (3, "c")], [(3, "c")], []]
+
+
+async def watch_across_a_lost_consumer(node, early_count):
+    """Return the revisions of a watch after revision 3, which loses its consumer after that many events."""
+    import nats
+
+    revisions = []
+    client = NatsClient(node, direct=False)
+
+    async def poll(after=None):
+        reply = await client.watch(0, 0, after)
+        revisions.extend(revision for revision, _, _ in reply["events"])
+
+    async def put_and_await_event():
+        revision = await client.put(0, "a", "new")
+        while revision not in revisions:
+            await poll()
+
+    async with asyncio.timeout(60), AsyncExitStack() as stack:
+        stack.push_async_callback(client.close)
+        connection = await stack.enter_async_context(await nats.connect(f"nats://{node.address}:{node.port}"))
+        jetstream = connection.jetstream()
+        await jetstream.add_stream(name="logs", subjects=["logs.>"])
+        for value in range(3):
+            await client.put(0, "a", value)
+        await poll(after=3)
+        for _ in range(early_count):
+            await put_and_await_event()
+        for consumer in await jetstream.consumers_info("logs"):
+            await jetstream.delete_consumer("logs", consumer.name)
+        await put_and_await_event()
+    return revisions
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("early_count", "revisions"), [(0, [4]), (1, [4, 5])])
+def test_a_watch_of_nats_resumes_where_it_was(nats_node, early_count, revisions):
+    assert asyncio.run(watch_across_a_lost_consumer(nats_node, early_count)) == revisions
+
+
+@pytest.mark.slow
+def test_a_watch_of_nats_reports_the_events_that_the_server_repeats(nats_node, monkeypatch):
+    from nats.js.manager import JetStreamManager
+
+    add_consumer = JetStreamManager.add_consumer
+
+    async def start_too_early(manager, stream, config, **options):
+        return await add_consumer(manager, stream, config.evolve(opt_start_seq=config.opt_start_seq - 1), **options)
+
+    monkeypatch.setattr(JetStreamManager, "add_consumer", start_too_early)
+    assert asyncio.run(watch_across_a_lost_consumer(nats_node, early_count=1)) == [3, 4, 4, 5]
 
 
 @pytest.mark.parametrize(("stored", "expected", "result", "after"), [(1, True, Mismatch(1), 1), ([1], (1,), True, 2)])
