@@ -105,7 +105,7 @@ class Daemon:
             return dataclasses.asdict(self._faults.counts)
 
     def sync_all(self, is_by_node: bool = False) -> None:
-        """Make everything durable, whatever faults are active. The first call marks the end of the node's setup."""
+        """Sync all files, whatever faults are active. The first call marks the end of the node's setup."""
         self._collect_mapped_pages()
         with self._lock:
             if is_by_node:
@@ -127,16 +127,25 @@ class Daemon:
         """
         with self._bypass_kernel():
             for file in self._find_files(spared):
-                self._disk.clear_log(file)
+                self._disk.spare(file)
             new = {format_path(path) for path, file in self._disk.root.walk() if isinstance(file, File) and file.is_new}
             losses = power_loss.lose_power(self._disk, torn=torn, posix=posix, random=Random(seed), midway=midway)
         never_synced = [path for path in losses["files"] if path in new]
         return {**losses, "never_synced": never_synced} if never_synced else {**losses}
 
-    def keep_failed_writes(self) -> None:
-        """Have the next sync write the pages that failed ones have dropped."""
+    def keep_failed_writes(self, spared: Collection[str] = ()) -> None:
+        """Lose the pages that failed syncs have dropped, except in the `spared` files. The node must be down.
+
+        If they stayed in the cache, the node's next process could not tell them from durable data. It would append to a
+        log that has a gap on the disk, and be blamed after the next power failure.
+        """
         with self._lock:
-            self._disk.keep_failed_writes()
+            if not any(file.dropped_pages for file in self._disk.files.values()):
+                return
+        with self._bypass_kernel():
+            for file in self._find_files(spared):
+                self._disk.spare(file)
+            power_loss.evict_dropped_pages(self._disk)
 
     def corrupt(self, seed: int = 0, spared: Collection[str] = ()) -> dict[str, object] | None:
         """Flip a bit in a file that is not `spared`, and return where, if there is one. The node must be down."""
@@ -214,6 +223,7 @@ def corrupt(disk: VolatileDisk, random: Random, spared: Collection[File] = ()) -
     one flipped bit at a time, so an earlier one is repaired first.
     """
     repair(disk)
+    power_loss.evict_dropped_pages(disk)  # a bit in one of them would not be on the disk
     paths = {inode: path for path, inode in disk.root.walk() if isinstance(inode, File) and inode not in spared}
     for was_written in (True, False):
         for file, page in _draw_pages([file for file in paths if file.was_written == was_written], random):
@@ -235,10 +245,10 @@ def repair(disk: VolatileDisk) -> None:
         if bit.is_present:
             _flip_in_store(file, bit)
         page, index = divmod(bit.offset, PAGE_SIZE)
-        for batch in file.batches:
-            old = batch.old_pages.get(page)
+        for old_pages in (file.dropped_pages, *(batch.old_pages for batch in file.batches)):
+            old = old_pages.get(page)
             if isinstance(old, DamagedPage):
-                batch.old_pages[page] = old[:index] + bytes([old[index] ^ bit.mask]) + old[index + 1 :]
+                old_pages[page] = old[:index] + bytes([old[index] ^ bit.mask]) + old[index + 1 :]
         file.flipped_bit = None
 
 

@@ -11,11 +11,11 @@ import errno
 import itertools
 import stat
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from .backing_store import BackingStore
-from .file import MAX_FILE_SIZE, Batch, Discard, File
+from .file import MAX_FILE_SIZE, PAGE_SIZE, Batch, Discard, File, list_pages
 from .inodes import Attributes, Directory, Inode, RefusedError, SymbolicLink
 from .journal import Journal, NameChange
 from .operations import Operation, OperationLog
@@ -155,6 +155,8 @@ class VolatileDisk:
             raise RefusedError(errno.EFBIG)
         if offset + len(data) > file.size:
             self._note_layout_change(file)
+        if file.dropped_pages:
+            self._dirty_again(file, list_pages(offset, offset + len(data)))
         undo_size = file.undo_size
         file.write(offset, data, self.journal.sequence, is_mapped)
         self._log_change(file, "write-mapped" if is_mapped else "write", span=(offset, offset + len(data)))
@@ -204,7 +206,20 @@ class VolatileDisk:
             self._note_layout_change(file)
             file.seal(sequence)
 
+    def _dirty_again(self, file: File, pages: Iterable[int]) -> None:
+        """Have those of the pages that were dropped written after all. Nothing else saves a dropped page."""
+        dropped = {page for page in pages if page in file.dropped_pages}
+        if not dropped:
+            return
+        undo_size = file.undo_size
+        file.dirty_again(dropped, self.journal.sequence)
+        self.undo_size += file.undo_size - undo_size
+        self.operations.note_rewritten_pages(file, dropped)
+
     def _discard(self, file: File, change: Discard) -> None:
+        # ext4 removes a part of a page by writing zeros into it.
+        split_pages = [edge // PAGE_SIZE for edge in change if edge % PAGE_SIZE and edge < file.size]
+        self._dirty_again(file, split_pages)
         undo_size = file.undo_size
         can_undo = file.discard(change, self.journal.advance())
         if change.end < MAX_FILE_SIZE:
@@ -243,30 +258,29 @@ class VolatileDisk:
         if not data_only or not isinstance(inode, File):
             self.journal.sync(inode)
         if isinstance(inode, File) and inode.batches:
-            self.undo_size -= inode.undo_size
-            synced = inode.batches[-1].rollback
-            inode.sync()
-            if inode.batches:
-                self.operations.follow_dropped_pages(inode, synced)
-                self.undo_size += inode.undo_size
-                self._limit_undo_logs()
-            else:
-                del self.dirty_since[inode]
+            self.clear_log(inode)
 
-    def keep_failed_writes(self) -> None:
-        """Have the next sync write the pages that failed ones have dropped."""
-        for file in self.dirty_since:
-            file.dropped_pages.clear()
+    def drop_dirty_pages(self, file: File) -> None:
+        """Do what a failed `fsync` does. The pages stay unwritten until the program writes to them again."""
+        undo_size = file.undo_size
+        file.drop_dirty_pages()
+        self.undo_size += file.undo_size - undo_size
+        self.operations.note_dropped_pages(file)
+
+    def spare(self, file: File) -> None:
+        """Exempt the present content of a file from all losses, even its dropped pages."""
+        self._dirty_again(file, file.dropped_pages)
+        self.clear_log(file)
 
     def sync_all(self) -> None:
-        """Make everything durable."""
+        """Make everything durable, except for dropped pages."""
         for file in list(self.dirty_since):
             self.clear_log(file)
         self.journal.retire(self.journal.records.values())
         self.journal.commit()
 
     def write_back(self, file: File) -> None:
-        """Make the content of a file durable, even the pages that a failed sync has dropped."""
+        """Make the content of a file durable, except for its dropped pages."""
         self.clear_log(file)
         self.journal.commit()  # on ext4, a new size cannot be durable before an earlier change of a name
 

@@ -6,12 +6,15 @@ that the file had when the batch began. Appended bytes cost no memory, because t
 POSIX promises only the content before the first batch. ext4 promises more: some operations force a file's data out
 with the next commit of the journal. Those *seal* the batches of writes with their sequence number in the journal. A
 change of size is in the journal itself, so it can be durable while the writes before it are not.
+
+A failed sync *drops* the dirty pages: Linux marks them as clean, so they can still be read, but nothing writes them.
+What the disk has in their place is kept apart from the log. Making the log durable therefore never saves them.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -92,8 +95,8 @@ class File(Inode):
         self.batches: list[Batch] = []
         self.undo_size = 0
         """The memory that the batches take, in bytes."""
-        self.dropped_pages: set[int] = set()
-        """Pages of the last batch that a failed sync has marked as clean."""
+        self.dropped_pages: dict[int, bytes] = {}
+        """What the disk has in place of each dropped page. It is not in `undo_size`, since no write-back frees it."""
         self.reserved = ByteRanges()
         """What `fallocate` has promised. It takes no space in the backing store."""
         self.unwritten = ByteRanges()
@@ -131,18 +134,18 @@ class File(Inode):
         )
 
     def write(self, offset: int, data: bytes | memoryview, sequence: int, is_mapped: bool) -> None:
-        """Write the data. `is_mapped`: it is whole pages of a memory mapping, which include unchanged bytes."""
+        """Write the data. `is_mapped`: it is whole pages of a memory mapping, which include unchanged bytes.
+
+        Dropped pages in the range must have been passed to `dirty_again`.
+        """
         end = offset + len(data)
-        batch = self.batches[-1] if self.batches and self.batches[-1].sealed_by is None else self._begin_batch()
-        batch.written_after = sequence
+        batch = self._open_batch(sequence)
         if end > self.size:
             self.unwritten.add(max(offset - offset % PAGE_SIZE, _round_up(self.size)), _round_up(end))
         if offset < self.size:
             self._note_filled_holes(offset, min(end, self.size))
         if offset < batch.old_size:
             self._save_pages(batch, list_pages(offset, min(end, batch.old_size)))
-        if self.dropped_pages:
-            self.dropped_pages.difference_update(list_pages(offset, end))
         if (bit := self.flipped_bit) is not None and self.has_flipped_bit(offset, end):
             bit.is_present = is_mapped and self.read(bit.offset, 1)[0] == data[bit.offset - offset]
         self.store.write(self.number, offset, data)
@@ -152,7 +155,6 @@ class File(Inode):
 
     def discard(self, change: Discard, sequence: int) -> bool:
         """Make the change. Return whether it can be undone; if not, the caller must make the file durable."""
-        self.dropped_pages.clear()
         batch = self._begin_batch(change)
         batch.sealed_by = sequence
         extents = [list_pages(*extent) for extent in self.list_extents(change.start, min(change.end, self.size))]
@@ -163,6 +165,7 @@ class File(Inode):
         if change.start <= self.size:  # growth keeps what is reserved
             self.reserved.remove(*change)
         self.unwritten.remove(_round_up(change.start), change.end - change.end % PAGE_SIZE)
+        self.dropped_pages = self._discard_from(self.dropped_pages, change)
         self.apply(change)
         return can_undo
 
@@ -181,45 +184,89 @@ class File(Inode):
         for batch in reversed(self.batches):
             if batch.sealed_by is None:
                 batch.sealed_by = sequence
-                self.dropped_pages.clear()
             elif batch.discard is None:
                 break
         self.unwritten.clear()
 
+    def list_dirty_batches(self) -> list[Batch]:
+        """Return the batches after the last writes that were sent to the disk."""
+        first = 0
+        for index, batch in enumerate(self.batches):
+            if batch.discard is None and batch.sealed_by is not None:
+                first = index + 1
+        return self.batches[first:]
+
     def drop_dirty_pages(self) -> None:
         """Do what Linux does when a sync fails: the pages stay in the cache, but no later sync writes them."""
-        if not self.batches:
-            return
-        batch = self.batches[-1]
-        if batch.sealed_by is None:
-            appended = list_pages(batch.old_size, self.size)
-            if len(appended) <= MAX_PAGES_PER_OPERATION:
-                self.dropped_pages = {*batch.old_pages, *appended}
-                self.unwritten.clear()  # they have their blocks now, so a rename does not write them either
+        batches = self.list_dirty_batches()
+        on_disk: dict[int, bytes] = {}
+        for index, batch in enumerate(batches):
+            # Undoing only this batch must not bring back what an earlier one has failed to write.
+            for page in batch.old_pages.keys() & on_disk.keys():
+                self.undo_size += len(on_disk[page]) - len(batch.old_pages[page])
+                batch.old_pages[page] = on_disk[page]
+            if batch.discard:
+                on_disk = self._discard_from(on_disk, batch.discard)
+            else:
+                on_disk.update(self._find_replaced_pages(batch, batches[index + 1 :], known=on_disk))
+        for page, content in on_disk.items():
+            if not self.store.is_hole(self.number, page * PAGE_SIZE):  # a sparse append has skipped it
+                self.dropped_pages[page] = content
+        self.unwritten.clear()  # they have their blocks now, so a rename does not write them either
 
-    def sync(self) -> None:
-        """Make everything durable except for the dropped pages, which stay in the log."""
-        if not self.dropped_pages:
-            self.clear_log()
-            return
-        last = self.batches[-1]
-        dropped = self.dropped_pages
-        self.clear_log()
-        batch = self._begin_batch()
-        self.dropped_pages = dropped
-        batch.written_after = last.written_after
-        for page in dropped:
-            old = last.old_pages[page] if page in last.old_pages else self._read_page(page)
-            self._remember(batch, page, type(old)(old[: max(0, last.old_size - page * PAGE_SIZE)]))
+    def dirty_again(self, pages: Collection[int], sequence: int) -> None:
+        """Turn dropped pages into unsynced writes of all that the cache has in them."""
+        batch = self._open_batch(sequence)
+        self._save_pages(batch, (page for page in pages if page * PAGE_SIZE < batch.old_size))
+        for page in pages:
+            del self.dropped_pages[page]
 
     def clear_log(self) -> None:
-        """Make the newest content the durable one."""
+        """Make the newest content the durable one, except in the dropped pages."""
         self.is_new = False
         self.batches.clear()
         self.unwritten.clear()
         self.undo_size = 0
-        if self.dropped_pages:
-            self.dropped_pages = set()
+
+    def _find_replaced_pages(self, batch: Batch, later: list[Batch], known: Collection[int]) -> dict[int, bytes]:
+        """Return the former content of the pages that a batch has written, apart from the `known` ones."""
+        new_size = later[0].old_size if later else self.size
+        appended = list_pages(batch.old_size, new_size)
+        if len(appended) > MAX_PAGES_PER_OPERATION:
+            appended = range(0)
+        replaced = {}
+        for page in {*batch.old_pages, *appended}.difference(known):
+            if page * PAGE_SIZE >= batch.old_size:
+                replaced[page] = b""
+                continue
+            # An append does not save the page in which it begins, but the next change of its old bytes does.
+            saved = next((each.old_pages[page] for each in (batch, *later) if page in each.old_pages), None)
+            content = self._read_page(page) if saved is None else saved
+            replaced[page] = self._zero_out(page, content, Discard(batch.old_size))
+        return replaced
+
+    def _discard_from(self, pages: dict[int, bytes], change: Discard) -> dict[int, bytes]:
+        """Return what the change leaves of these pages."""
+        removed = range(_round_up(change.start) // PAGE_SIZE, change.end // PAGE_SIZE)
+        return {page: self._zero_out(page, content, change) for page, content in pages.items() if page not in removed}
+
+    def _zero_out(self, page: int, content: bytes, change: Discard) -> bytes:
+        """Return the content of a page with zeros where the change overlaps it."""
+        start = max(change.start - page * PAGE_SIZE, 0)
+        end = min(change.end - page * PAGE_SIZE, len(content))
+        if start >= end:
+            return content
+        zeroed = content[:start] + bytes(end - start) + content[end:]
+        bit = self.flipped_bit
+        if isinstance(content, DamagedPage) and bit is not None and not change.start <= bit.offset < change.end:
+            return DamagedPage(zeroed)
+        return zeroed
+
+    def _open_batch(self, sequence: int) -> Batch:
+        """Return the batch that a write at this sequence number belongs to."""
+        batch = self.batches[-1] if self.batches and self.batches[-1].sealed_by is None else self._begin_batch()
+        batch.written_after = sequence
+        return batch
 
     def _begin_batch(self, discard: Discard | None = None) -> Batch:
         batch = Batch(self.size, discard)
@@ -232,12 +279,15 @@ class File(Inode):
             if self.store.is_hole(self.number, page * PAGE_SIZE):
                 self.unwritten.add(page * PAGE_SIZE, (page + 1) * PAGE_SIZE)
 
-    def _save_pages(self, batch: Batch, pages: range) -> None:
+    def _save_pages(self, batch: Batch, pages: Iterable[int]) -> None:
         for page in pages:
             if page not in batch.old_pages:
                 self._remember(batch, page, self._read_page(page))
 
     def _read_page(self, page: int) -> bytes:
+        """Return what the disk would have after a sync."""
+        if page in self.dropped_pages:
+            return self.dropped_pages[page]
         start = page * PAGE_SIZE
         content = self.store.read(self.number, start, PAGE_SIZE)
         if self.flipped_bit is not None and self.has_flipped_bit(start, start + PAGE_SIZE):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 from collections import deque
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from .file import MAX_FILE_SIZE, PAGE_SIZE, File, Rollback, list_pages
 from .inodes import format_path
@@ -14,7 +14,7 @@ MAX_OPERATIONS = 200
 _MIN_PIECE_SIZE = 32 * PAGE_SIZE
 
 DURABLE = "durable"
-"""An operation is durable unless a power failure has undone it. One that was never synced may be so by chance."""
+"""An operation is durable unless a fault has undone it. One that was never synced may be so by chance."""
 LOST = "lost"
 TORN = "torn"
 FAILED = "failed"
@@ -33,6 +33,12 @@ class Operation:
     rollback: Rollback | None = None
     sequence: int | None = None
     time: float = 0.0
+    dropped: dict[int, Rollback | None] = field(default_factory=dict)
+    """The pages of a write that a failed sync has dropped. Each shares the fate of the batch that wrote it again."""
+
+    def get_rollback(self, page: int) -> Rollback | None:
+        """Return what decides whether a page of this write survives, or None if it cannot."""
+        return self.dropped.get(page, self.rollback)
 
 
 class OperationLog:
@@ -61,21 +67,42 @@ class OperationLog:
     def add_failure(self, call: str, path: bytes, code: int) -> None:
         self.add(Operation(call, path, errno.errorcode[code], FAILED))
 
-    def follow_dropped_pages(self, file: File, synced: Rollback) -> None:
-        """After a sync, move the writes to pages that an earlier, failed sync has dropped to the batch that is left."""
-        for operation in self._operations:
-            if operation.rollback is synced and not file.dropped_pages.isdisjoint(
-                list_pages(*operation.span or (0, 0))
-            ):
-                operation.rollback = file.batches[-1].rollback
+    def note_dropped_pages(self, file: File) -> None:
+        """Note which writes a sync of the file has just failed to save."""
+        unsynced = {batch.rollback for batch in file.list_dirty_batches()}
+        for operation in self._list_changes(file):
+            if operation.span is None:
+                continue
+            for page in list_pages(*operation.span):
+                if page in file.dropped_pages and operation.get_rollback(page) in unsynced:
+                    operation.dropped[page] = None
+
+    def note_rewritten_pages(self, file: File, pages: Collection[int]) -> None:
+        """Note that the file's last batch has made these dropped pages dirty again."""
+        for operation in self._list_changes(file):
+            for page in pages:
+                if operation.get_rollback(page) is None:
+                    operation.dropped[page] = file.batches[-1].rollback
+
+    def note_eviction(self, file: File) -> None:
+        """Mark the writes that went with the dropped pages of a file. Its other changes must be durable."""
+        for operation in self._list_changes(file):
+            if operation.span:
+                operation.outcome = _judge_write(operation, *operation.span)
+            operation.file = operation.rollback = None
+
+    def _list_changes(self, file: File) -> list[Operation]:
+        return [operation for operation in self._operations if operation.file is file]
 
     def note_power_failure(self, undone: Collection[int], vanished: Collection[File]) -> None:
         """Mark what was lost, given the records of the journal that were undone and the files that went with them."""
         for operation in self._operations:
             if operation.sequence in undone or operation.file in vanished:
                 operation.outcome = LOST
+            elif operation.rollback is not None and operation.span:
+                operation.outcome = _judge_write(operation, *operation.span)
             elif operation.rollback is not None and operation.rollback.size < MAX_FILE_SIZE:
-                operation.outcome = _judge_write(operation.rollback, *operation.span) if operation.span else LOST
+                operation.outcome = LOST
             operation.file = operation.rollback = None
 
     def describe(self) -> dict[str, object]:
@@ -88,11 +115,17 @@ class OperationLog:
         return {"operations": operations, "earlier_operations": self._count - len(operations)}
 
 
-def _judge_write(rollback: Rollback, start: int, end: int) -> str:
-    are_kept = [page not in rollback.pages for page in list_pages(start, min(end, rollback.size))]
-    if not any(are_kept):
-        return LOST
-    return DURABLE if all(are_kept) and end <= rollback.size else TORN
+def _judge_write(write: Operation, start: int, end: int) -> str:
+    kept_size = 0
+    for page in list_pages(start, end):
+        rollback = write.get_rollback(page)
+        if rollback is not None and page not in rollback.pages:
+            kept_start = max(start, page * PAGE_SIZE)
+            kept_end = min(end, (page + 1) * PAGE_SIZE, rollback.size)
+            kept_size += max(0, kept_end - kept_start)
+    if kept_size == end - start:
+        return DURABLE
+    return TORN if kept_size else LOST
 
 
 def _format_detail(operation: Operation) -> str:

@@ -50,7 +50,8 @@ def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random, m
     lost_sizes: Counter[str] = Counter()
     for file in list(disk.files.values()):
         if file in paths:
-            lost_size = _roll_back(file, None if posix else last_commit, random if torn else None, midway)
+            lost_size = _evict(file)
+            lost_size += _roll_back(file, None if posix else last_commit, random if torn else None, midway)
         else:
             lost_size = _measure_data(file, 0)
         if lost_size and (path := former_paths.get(file) or paths.get(file)):
@@ -67,6 +68,32 @@ def lose_power(disk: VolatileDisk, *, torn: bool, posix: bool, random: Random, m
         more_files=max(0, len(lost_sizes) - MAX_REPORTED),
         more_names=max(0, len(names) - MAX_REPORTED),
     )
+
+
+def evict_dropped_pages(disk: VolatileDisk) -> None:
+    """Do to each file with dropped pages what mounting the disk again does: lose those, and write the dirty ones."""
+    for file in disk.files.values():
+        if file.dropped_pages:
+            _evict(file)
+            disk.write_back(file)
+            disk.operations.note_eviction(file)
+
+
+def _evict(file: File) -> int:
+    """Replace the dropped pages by what the disk has, and return how many written bytes that loses."""
+    pages = file.dropped_pages
+    if not pages:
+        return 0
+    file.dropped_pages = {}
+    size = file.size
+    if file.batches and file.batches[-1].sealed_by is None:
+        # Programs for ext4 expect a prefix of an unsynced append, so it ends where it would have its first gap.
+        batch = file.batches[-1]
+        appended = list_pages(batch.old_size, file.size)
+        gaps = [page * PAGE_SIZE for page in pages if page in appended]
+        size = max(batch.old_size, min(gaps, default=file.size))
+        batch.rollback.size = size
+    return _put_back(file, pages, size)
 
 
 def _map_paths(disk: VolatileDisk) -> dict[Inode, bytes]:
@@ -153,10 +180,15 @@ def _draw_lost_pages(batch: Batch, random: Random) -> dict[int, bytes]:
 
 
 def _restore(file: File, batch: Batch, pages: dict[int, bytes], size: int) -> int:
-    """Put back old pages and a size, and return how many bytes were changed or cut off."""
-    lost_size = _measure_data(file, size)
+    """Undo that much of a batch, and return how many bytes were changed or cut off."""
     batch.rollback.pages = set(pages)
     batch.rollback.size = size
+    return _put_back(file, pages, size)
+
+
+def _put_back(file: File, pages: dict[int, bytes], size: int) -> int:
+    """Put back old pages and a size, and return how many bytes were changed or cut off."""
+    lost_size = _measure_data(file, size)
     file.store.resize(file.number, size)
     file.size = size
     for page, old in pages.items():

@@ -100,7 +100,7 @@ class SyncHandler:
         if self._faults.sync_error:
             # Linux would report the loss to every open description of the file, but only this one learns of it here.
             if isinstance(inode, File) and self._ids.opened[self._ids.compute_id(inode)] <= 1:
-                inode.drop_dirty_pages()
+                self._disk.drop_dirty_pages(inode)
             self._disk.operations.add_failure("fdatasync" if sync.data_only else "fsync", inode.find_path(), errno.EIO)
             return self._faults.fail()
         self._faults.counts.synced += 1

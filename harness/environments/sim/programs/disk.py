@@ -274,7 +274,7 @@ class DiskMirror:
         self.update()
         for path, inode in self._disk.root.walk():
             if isinstance(inode, File) and os.fsdecode(path) in spared:
-                self._disk.clear_log(inode)
+                self._disk.spare(inode)
         losses = power_loss.lose_power(self._disk, torn=torn, posix=posix, random=random)
         export_disk(self._disk)
         os.close(self._disk.store.covered)

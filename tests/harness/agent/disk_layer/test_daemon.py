@@ -226,17 +226,22 @@ def test_a_process_that_is_killed_in_a_slow_sync_exits_without_it(layer, open_fi
     assert layer.cut()["files"] == {"a": SIZE}
 
 
-@pytest.mark.parametrize(("is_restarted", "survivor"), [(False, OLD), (True, NEW)], ids=["retry", "restart"])
-def test_a_failed_sync_drops_its_pages_until_a_restart(layer, open_file, is_restarted, survivor):
+@pytest.mark.parametrize(
+    ("is_repaired", "spared", "visible", "survivor"),
+    [(False, [], NEW, OLD), (True, [], OLD, OLD), (True, ["a"], NEW, NEW)],
+    ids=["retry", "repair", "spared"],
+)
+def test_dropped_pages_can_be_read_until_the_disk_is_repaired(layer, open_file, is_repaired, spared, visible, survivor):
     write(descriptor := open_file())
     failed = layer.count("failed")
     layer.set_faults(sync_error=True)
     with pytest.raises(OSError, match=os.strerror(errno.EIO)):
         os.fsync(descriptor)
     layer.set_faults()
-    if is_restarted:
-        layer.call("keep_failed_writes")
-    os.fsync(descriptor)
+    if is_repaired:
+        layer.call("keep_failed_writes", spared=spared)
+    assert (layer.path / "a").read_bytes() == visible
+    os.fsync(open_file())
     layer.cut()
     assert ((layer.path / "a").read_bytes(), layer.count("failed")) == (survivor, failed + 1)
 

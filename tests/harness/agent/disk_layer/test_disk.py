@@ -10,54 +10,6 @@ from support.disk_layer import FILE, ModelDisk
 OLD, NEW = b"o" * PAGE_SIZE, b"n" * PAGE_SIZE
 
 
-def fail_a_sync(disk):
-    file = disk.add("a", OLD * 2)
-    disk.sync_all()
-    disk.write(file, 0, NEW * 3)
-    file.drop_dirty_pages()
-    return file
-
-
-def test_after_a_failed_sync_the_next_one_saves_only_pages_that_were_written_again():
-    with ModelDisk() as disk:
-        file = fail_a_sync(disk)
-        disk.write(file, PAGE_SIZE, b"n")
-        disk.sync(file)
-        disk.sync(file)
-        assert disk.read_files() == {"a": NEW * 3}
-        disk.cut()
-        assert disk.read_files() == {"a": OLD + NEW + bytes(PAGE_SIZE)}
-
-
-def test_a_rename_does_not_save_what_a_failed_sync_has_dropped():
-    with ModelDisk() as disk:
-        disk.add("a", OLD)
-        disk.sync_all()
-        disk.add("new", NEW).drop_dirty_pages()
-        disk.move("new", "a")
-        disk.sync(disk.root)
-        disk.cut()
-        assert disk.read_files() == {"a": b""}
-
-
-def test_a_failed_sync_alone_does_not_change_what_is_durable():
-    with ModelDisk() as disk:
-        fail_a_sync(disk)
-        disk.cut()
-        assert disk.read_files() == {"a": OLD * 2}
-
-
-def test_failed_writes_can_be_made_dirty_again():
-    with ModelDisk() as disk:
-        file = fail_a_sync(disk)
-        disk.sync(file)
-        disk.keep_failed_writes()
-        disk.sync(file)
-        disk.cut()
-        assert disk.read_files() == {"a": NEW * 3}
-        disk.assert_well_formed()
-
-
 def test_old_changes_become_durable_without_a_sync():
     with ModelDisk() as disk:
         disk.add("old", b"x")
@@ -98,7 +50,7 @@ def test_appends_take_no_memory_and_a_huge_truncation_is_durable_at_once():
     with ModelDisk() as disk:
         file = disk.add("a", OLD * (MAX_PAGES_PER_OPERATION + 2))
         disk.write(file, 1 << 40, NEW)
-        file.drop_dirty_pages()
+        disk.drop_dirty_pages(file)
         assert disk.undo_size < PAGE_SIZE
         assert not file.dropped_pages
         disk.sync_all()

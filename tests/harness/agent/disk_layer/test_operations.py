@@ -45,7 +45,7 @@ def test_a_write_is_durable_lost_or_torn_as_its_bytes_are(disk, posix):
             disk.write(file, offset, data)
             offset += len(data)
             if (chance := random.random()) < 0.1:
-                file.drop_dirty_pages()
+                disk.drop_dirty_pages(file)
             elif chance < 0.3:
                 disk.sync(file)
         outcomes = [outcome for call, _, outcome in lose_power(disk, seed, seed % 4 > 0, posix) if call == "write"]
