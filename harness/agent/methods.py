@@ -31,6 +31,7 @@ from .measurements import (
     Measurement,
     MemoryUse,
     PortUse,
+    ProcessCounts,
     ProcessExit,
     ProcessSample,
     QueueCounts,
@@ -40,7 +41,16 @@ from .network.addresses import Addresses, find_local_addresses, is_ipv6, is_rout
 from .network.chains import FilterCounts, Filters
 from .network.ports import Port
 from .network.probes import Probe
-from .network.rules import client_rules, counting_rules, drop_rules, helper_rules, loss_rules, probe_match, queue_rules
+from .network.rules import (
+    client_rules,
+    contact_rules,
+    counting_rules,
+    drop_rules,
+    helper_rules,
+    loss_rules,
+    probe_match,
+    queue_rules,
+)
 from .network.shaping import Traffic
 from .processes.commands import NodeCommands
 from .processes.exec_supervisor import CommandResult
@@ -256,12 +266,21 @@ class Agent:
         chain = self._filters.chain(kind)
         self._filters.install(kind, helper_rules(chain, sources, destinations), at_ns, is_outgoing=True)
 
+    def watch_contacts(self, kind: str, destinations: list[str]) -> None:
+        """From now on, notice when the node connects to one of `destinations`."""
+        self._filters.install(kind, contact_rules(self._filters.chain(kind), destinations), is_outgoing=True)
+
+    def count_by_address(self) -> tuple[Mapping[str, Mapping[str, int]], ...]:
+        """Return the `observed` and the `dropped` packets of `FilterCounts`."""
+        counts = self._filters.counts()
+        return counts.observed, counts.dropped
+
     def senders(self, sources: list[str], seconds: float) -> list[str]:
         """Wait for `seconds`, and return the `sources` that sent a packet in that time."""
         try:
             self._install_source_rules(_COUNTING_CHAIN, counting_rules, sources)
             time.sleep(seconds)
-            return self._filters.counts().senders
+            return list(self._filters.counts().observed[_COUNTING_CHAIN])
         finally:
             self._filters.remove(_COUNTING_CHAIN)
 
@@ -300,7 +319,7 @@ class Agent:
         try:
             self._filters.install(_COUNTING_CHAIN, rules)
             time.sleep(seconds)
-            return self._filters.counts().observed > 0
+            return bool(self._filters.counts().observed[_COUNTING_CHAIN])
         finally:
             self._filters.remove(_COUNTING_CHAIN)
 
@@ -522,6 +541,11 @@ class Agent:
         self._node.record_listeners(listener.pid for listener in listeners)
         running_roles = [tree for tree in self._roles.values() if tree.state()]
         return _exclude_listeners(listeners, running_roles) if has_exited else ()
+
+    def count_processes(self) -> dict[str, ProcessCounts]:
+        """See `Machines.count_processes`."""
+        processes = self._roles or {NO_ROLE: self._node}
+        return {role: process.count() for role, process in processes.items()}
 
     def endings(self) -> list[ProcessExit]:
         """Return the exits of the node's process that no agent caused, each with the last lines before it.

@@ -46,7 +46,8 @@ def describe_bypass(
 
 def _find_outages(nodes: Sequence[str], downtime: Sequence[Downtime]) -> list[Interval]:
     """Return the intervals in which all nodes were down."""
-    by_node = [[(down.begin, down.end) for down in downtime if down.node == node] for node in nodes]
+    whole = [down for down in downtime if not down.role]
+    by_node = [[(down.begin, down.end) for down in whole if down.node == node] for node in nodes]
     return reduce(_intersect, by_node)
 
 

@@ -68,7 +68,7 @@ def excuse_exit(node_exit: Exit, excuses: Sequence[Excuse], is_certain: bool) ->
     def applies(excuse: Excuse) -> bool:
         if excuse.node != node_exit.node or excuse.is_certain != is_certain:
             return False
-        allows_signal = signal is None or not excuse.signals or signal in excuse.signals
+        allows_signal = signal is None or excuse.signals is msgspec.UNSET or signal in excuse.signals
         return allows_signal and excuse.overlaps(node_exit.earliest_ns, node_exit.latest_ns)
 
     return use_excuse(filter(applies, excuses), EXITS)

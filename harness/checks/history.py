@@ -56,7 +56,7 @@ def check_history(
     try:
         history = History.of_events(events, HISTORY)
         result = _run_workload_check(test, history, test.check_limit_s)
-        if is_cut_short and result.verdict is Verdict.INVALID and _may_still_become_valid(test, history):
+        if is_cut_short and result.verdict is Verdict.INVALID and may_still_become_valid(test, history):
             return Check(Verdict.UNKNOWN, "the final operations did not take place on a healed cluster", result.reason)
     except ModelError as error:  # replies that do not fit the model
         return Check(Verdict.UNKNOWN, str(error))
@@ -73,7 +73,7 @@ def check_history(
     return check if result.isolation is None else replace(check, isolation=result.isolation)
 
 
-def _may_still_become_valid(test: Test, history: History) -> bool:
+def may_still_become_valid(test: Test, history: History) -> bool:
     """Return whether further operations could make an invalid history valid, as with a queue that was not drained."""
     workload = test.new_workload()
     # The default `check_prefix` would only repeat the check that has just failed.

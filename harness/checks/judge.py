@@ -19,6 +19,7 @@ from splitbrain.harness.checks.coverage import (
     find_last_error,
     is_timeout_error,
 )
+from splitbrain.harness.checks.doubts import apply_doubts, is_untested
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.exit_policy import find_unexplained_exits
 from splitbrain.harness.checks.history import check_history
@@ -31,18 +32,31 @@ from splitbrain.harness.checks.points import find_last_hit, list_point_rows, nam
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests, list_layers
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import Downtime, Excuse
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Downtime, Excuse
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
+from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import Program
 
-_SAFETY_CHECKS = ("linearizable", "invariants")
+SAFETY_CHECKS = ("linearizable", "invariants")
+SYSTEM_CHECKS = (*SAFETY_CHECKS, RECOVERY, EXITS, LOGS)
+"""The built-in checks that can blame the system. The others are about the test."""
+
+
+class EarlierCluster(msgspec.Struct, frozen=True):
+    """The record of a cluster that passed before the run's last one. Its times count from its own start."""
+
+    operations: Mapping[str, int]
+    faults: Sequence[FaultRow]
+    exits: Sequence[ExitRow]
+    downtime: Sequence[Downtime]
+    excuses: Sequence[Excuse]
 
 
 class Results(msgspec.Struct, frozen=True):
@@ -66,6 +80,7 @@ class Results(msgspec.Struct, frozen=True):
     - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `safety.variables`.
     - `settings` are the settings of the system that were given or drawn.
     - `audit` says what clients looked at after the last fault.
+    - `earlier_clusters` are the other clusters of a run that crashes first starts.
     """
 
     verdict: Verdict
@@ -108,6 +123,7 @@ class Results(msgspec.Struct, frozen=True):
     deciding_check: str | UnsetType = UNSET
     last_point: str | UnsetType = UNSET
     audit: Audit | UnsetType = UNSET
+    earlier_clusters: Sequence[EarlierCluster] | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -174,6 +190,31 @@ def judge(
     return _add_observations(results, observations)
 
 
+def add_doubts(results: Results, doubts: Sequence[Excuse]) -> Results:
+    """Return the results with further doubts in their ledger, and with the verdict that then remains."""
+    checks = apply_doubts(results.checks, doubts)
+    verdict = merge(check.verdict for check in checks.values())
+    preferred = [results.deciding_check] if results.deciding_check else []
+    deciding = next(name for name in (*preferred, *checks) if checks[name].verdict is verdict)
+    return msgspec.structs.replace(
+        results,
+        checks=checks,
+        verdict=verdict,
+        deciding_check=deciding,
+        reason=checks[deciding].reason,
+        last_point=results.last_point if verdict is Verdict.INVALID else UNSET,
+        excuses=[*results.excuses, *doubts],
+    )
+
+
+def add_warnings(results: Results, added: Mapping[str, str]) -> Results:
+    """Return the results with these warnings too. None replaces an earlier one on the same topic."""
+    warnings = Warnings()
+    for topic, text in (*results.warnings.items(), *added.items()):
+        warnings.add(topic, text)
+    return msgspec.structs.replace(results, warnings=warnings.by_topic)
+
+
 def _add_observations(results: Results, observations: RunObservations) -> Results:
     """Return the results with the observations that are stored whatever the checks have found."""
     return msgspec.structs.replace(
@@ -202,9 +243,10 @@ def _run_checks(
     on_violation: Callable[[], None],
 ) -> dict[str, Check]:
     cluster_checks = _check_cluster(test, observations, events, exits)
-    if any(check.verdict is Verdict.INVALID for check in cluster_checks.values()):
+    despite_doubts = apply_doubts(cluster_checks, observations.excuses)
+    if any(check.verdict is Verdict.INVALID for check in despite_doubts.values()):
         on_violation()
-    is_cut_short = _is_cut_short(observations, cluster_checks["recovery"])
+    is_cut_short = _is_cut_short(observations, despite_doubts["recovery"])
     bypass = _check_bypass(test, observations, requests.faults, events)
     return {
         "linearizable": check_history(test, events, _list_phase_ends(test, observations), on_violation, is_cut_short),
@@ -238,11 +280,8 @@ def _amend_checks(
         name = "recovery" if has_only_lag else "linearizable"
         checks[name] = explain_failure(checks[name], observations.replica_difference)
     if caveat := _find_caveat(test, events):
-        checks |= {name: explain_failure(checks[name], caveat) for name in _SAFETY_CHECKS if name in checks}
-    if observations.stray_data is not None:
-        checks["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.stray_data}")
-    if observations.layer_failure is not None:
-        checks = _withdraw_violations(checks, observations.layer_failure)
+        checks |= {name: explain_failure(checks[name], caveat) for name in SAFETY_CHECKS if name in checks}
+    checks = apply_doubts(checks, observations.excuses)
     return checks | _check_completeness(test, observations, checks)
 
 
@@ -301,7 +340,7 @@ def _find_deciding_check(
 ) -> str:
     """Return the name of the first check with the merged verdict, unless another says why the run tested nothing."""
     preferred = []
-    if observations.layer_failure or observations.stray_data:
+    if is_untested(NEMESIS_CHECK, observations.excuses):
         preferred.append("nemesis")
     if observations.failure is not None:
         preferred.append("recovery")
@@ -310,16 +349,6 @@ def _find_deciding_check(
     if observations.ended_early_ns is not None or has_timed_out:
         preferred.append("stats")
     return next(name for name in (*preferred, *checks) if checks[name].verdict == verdict)
-
-
-def _withdraw_violations(checks: Mapping[str, Check], layer_failure: str) -> dict[str, Check]:
-    """Return the checks of a run in which a fault layer or a client failed, and may have caused any violation."""
-    withdrawn = {
-        name: Check(Verdict.UNKNOWN, f"not held against the system: {check.reason}")
-        for name, check in checks.items()
-        if check.verdict is Verdict.INVALID
-    }
-    return {**checks, **withdrawn, "nemesis": Check(Verdict.UNKNOWN, f"inconclusive: {layer_failure}")}
 
 
 def _check_bypass(
@@ -335,11 +364,9 @@ def _check_bypass(
 def _check_cluster(
     test: Test, observations: RunObservations, events: Sequence[Event], exits: Sequence[Exit]
 ) -> dict[str, Check]:
-    """Return the rows of recovery, exits, logs and the custom checks. An outside kill leaves recovery untested."""
+    """Return the rows of recovery, exits, logs and the custom checks."""
     policy = observations.exit_policy
     patterns = observations.fatal_log_patterns
-    if observations.interference is None and (external_exits := policy.find_external(exits)):
-        observations = msgspec.structs.replace(observations, interference=str(external_exits[0]))
     checks = {"recovery": check_recovery(test, observations, events)}
     # In an aborted run, seeing no exit does not show that there was none.
     if observations.exits is not None and (exits or observations.failure is None):

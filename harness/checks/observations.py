@@ -66,7 +66,6 @@ class RunObservations(msgspec.Struct):
     - `offered`: the capabilities of the environment on a machine that lacks nothing.
     - `layers`: the layers that the run asked for, each with the reason why the nodes do not have it, or None.
     - `hits`: how many episodes crashed a node at a point, in all clusters of the run.
-    - `interference`: what another process did to the nodes.
     - `downtime`, `excuses`: the ledger of the faults (`cluster.ledger`).
     - `leadership`: the changes of leader; None if the cluster did not form.
     - `blocking`: the client methods that blocked their event loop.
@@ -76,10 +75,10 @@ class RunObservations(msgspec.Struct):
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
     - `absent`: the damaged nodes that did not work in the healed cluster.
+    - `impaired`: the damaged nodes that seemed to work, but failed a probe in some audit.
     - `silent`: the nodes that answered no client in the end, and of which only an open port says that they work.
     - `has_unconfirmed_members`: whether members have changed only on the adapter's word.
-    - `layer_failure`: how the disk or clock layer failed. Nothing can then be held against the system.
-    - `stray_data`: where a node keeps data that the power failures did not reach.
+    - `layer_failure`: how the disk or clock layer failed. The ledger then has a doubt about every check.
     - `custom_checks`: the row of each of the adapter's checks.
     - `rounds`: the rounds of a scenario so far.
     - `missing_update`: why an episode could not begin, although the cluster was healed.
@@ -109,7 +108,6 @@ class RunObservations(msgspec.Struct):
     offered: frozenset[Capability] = frozenset()
     layers: Mapping[str, str | None] = {}
     hits: int = 0
-    interference: str | None = None
     downtime: Sequence[Downtime] = ()
     excuses: Sequence[Excuse] = ()
     leadership: Leadership | None = None
@@ -124,10 +122,10 @@ class RunObservations(msgspec.Struct):
     fatal_log_patterns: Sequence[str] = ()
     logs: FetchedLogs | None = None
     absent: Collection[Node] = ()
+    impaired: set[Node] = set()
     silent: Sequence[Node] = ()
     has_unconfirmed_members: bool = False
     layer_failure: str | None = None
-    stray_data: str | None = None
     custom_checks: Mapping[str, Check] = {}
     rounds: Sequence[Round] = ()
     missing_update: str | None = None

@@ -24,7 +24,7 @@ from splitbrain.harness.checks.liveness import (
 )
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, CheckFailure, LivenessViolation, failed_check
-from splitbrain.harness.cluster.ledger import RECOVERY, use_excuse
+from splitbrain.harness.cluster.ledger import RECOVERY, RUN_ENDS, use_excuse
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
@@ -41,7 +41,7 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
     if obstacle := _explain_untested(test, observations, events):
         return Check(Verdict.UNKNOWN, obstacle)
 
-    doubts = [excuse for excuse in observations.excuses if not excuse.is_certain]
+    doubts = [excuse for excuse in observations.excuses if not excuse.is_certain and excuse.until != RUN_ENDS]
     excused = []
     for time_ns, failure in _list_failures(test, observations, events):
         active = [doubt for doubt in doubts if doubt.overlaps(time_ns, time_ns)]
@@ -58,7 +58,7 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         return Check(Verdict.UNKNOWN, f"inconclusive: it seems that {observations.lag.message}, but {doubt}")
 
     reason = f"the healed cluster served every {WORKLOADS.find(test.workload).unit}"
-    for node in observations.absent:
+    for node in sorted({*observations.absent, *observations.impaired}):
         own = [excuse for excuse in observations.excuses if excuse.node == node and excuse.is_certain]
         if latest := use_excuse(reversed(own), RECOVERY):
             reason += f", without {node} ({latest.reason})"
@@ -74,8 +74,6 @@ def _explain_untested(test: Test, observations: RunObservations, events: Sequenc
     for fault in recorded_faults(events):
         if fault.undo_error is not None:
             return f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}"
-    if observations.interference is not None:
-        return f"recovery was not tested: {observations.interference}"
     if not observations.unrecovered and not observations.unserved:
         return None
 

@@ -96,7 +96,7 @@ class Requests:
         unmet = [row for row in rows if self._is_unmet(row)]
         if check.verdict is Verdict.VALID and unmet:
             return _inconclusive(_describe_unmet(unmet[0]))
-        if self._unused and not expected:
+        if check.verdict is Verdict.VALID and self._unused and not expected:
             return replace(check, reason="no fault could affect the nodes")
         return check
 

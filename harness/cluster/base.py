@@ -107,7 +107,7 @@ class Cluster(LiveNodes):
         for attempt in stages:
             while (problem := await attempt()) is not None:
                 exits = await self._describe_exits()
-                if exits and not await environment.restart_exited(environment.nodes, is_startup=True):
+                if exits and not await environment.restart_exited(environment.nodes, self.start, is_startup=True):
                     hints = await self._find_daemon_hints()
                     return f"the cluster did not form: {'; '.join([*exits, *hints])}"
                 diagnosis = await diagnose(problem) if diagnose is not None else None
@@ -129,7 +129,7 @@ class Cluster(LiveNodes):
 
         `UsageError` and `EnvironmentFailure` propagate.
         """
-        await self.environment.continue_startup()  # `form` may need a service that waits for the nodes
+        await self.environment.continue_startup(self.start)  # `form` may need a service that waits for the nodes
         try:
             await self.environment.call_adapter(self.system.join, self.environment)
         except (UsageError, EnvironmentFailure):
@@ -141,9 +141,8 @@ class Cluster(LiveNodes):
     async def _check_health(self) -> str | None:
         """Query all nodes once, and return why the cluster is not healthy, or None if it is."""
         self.leadership = Leadership()  # while a cluster forms, every node may lead for a moment
-        return await self.environment.continue_startup() or self.system.problem(
-            self.environment.nodes, await self.statuses()
-        )
+        unready = await self.environment.continue_startup(self.start)
+        return unready or self.system.problem(self.environment.nodes, await self.statuses())
 
     async def wait_healthy(self, limit_s: float) -> Problem | None:
         """Wait until the cluster is healthy and every node has caught up with the leader's log.
@@ -182,7 +181,8 @@ class Cluster(LiveNodes):
                 next_look_ns = self.environment.now_ns() + _EXIT_POLL_NS
                 required = self.list_required()
                 lost = await self.list_lost([node for node in required if node not in statuses])
-                if not await self.environment.restart_exited(required) and lost and self._needs(lost, statuses):
+                is_restarting = await self.environment.restart_exited(required, self.start)
+                if not is_restarting and lost and self._needs(lost, statuses):
                     deadline_ns = 0
             if self.environment.now_ns() >= deadline_ns:
                 return Problem.combine(

@@ -162,9 +162,7 @@ class CustomFaults:
             hold.mark_started = self.supervisor.record_shutdown(node)
         was_running, was_killed = await self._cluster.stop(node, *arguments)
         if was_killed:
-            outcome = f"{node} did not exit within {arguments[0]:g} s of SIGTERM, and was killed"
-            self._environment.say(outcome)
-            return outcome
+            return f"{node} did not exit within {arguments[0]:g} s of SIGTERM, and was killed"
         return f"stopped {node}" if was_running else None
 
     async def _hold(self, name: str, node: Node) -> _Hold:

@@ -66,6 +66,8 @@ class DamagedNodes:
                 if is_empty:
                     await cluster.ledger.withdraw(node, DATA_REPLACED)
                     await cluster.ledger.excuse(node, checks, "its data was wiped", until=self._wipe_ends)
+                    if not cluster.ledger.is_down(node):  # an earlier attempt has failed halfway
+                        await cluster.kill(node)
                     await cluster.programs.clear(node)  # of what an earlier attempt has left
                     await cluster.programs.prepare(node)
                 else:

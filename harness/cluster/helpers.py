@@ -7,15 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from splitbrain.harness.cluster.ledger import EXITS
+from splitbrain.harness.cluster.ledger import DELIBERATE_SIGNALS, EXITS
 from splitbrain.harness.cluster.membership import Members
 from splitbrain.harness.cluster.nodes import LiveNodes
-from splitbrain.harness.environments.base import Deployment, Node, PacketFilter
+from splitbrain.harness.environments.base import Deployment, Node
 from splitbrain.harness.errors import EnvironmentFailure
 
 _REASON = "it was cut off from a helper"
 _HEALED = "the partition is healed"
-_DELIBERATE_SIGNALS = ("SIGABRT",)
 _AFTERMATH_S = 2.0
 """How long after the heal a node may still exit, because a request times out or it learns of its expired session."""
 _POLL_S = 0.2
@@ -42,28 +41,31 @@ class HelperLinks:
             raise EnvironmentFailure(f"the nodes of {self._nodes.environment.name} have no helpers")
 
         async def excuse(node: Node) -> None:
-            await self._nodes.ledger.excuse(node, (EXITS,), _REASON, _HEALED, signals=_DELIBERATE_SIGNALS)
+            await self._nodes.ledger.excuse(node, (EXITS,), _REASON, _HEALED, signals=DELIBERATE_SIGNALS)
             self._exit_counts[node] = self._count_exits(node)
 
         await self._nodes.on_all(sorted({*deaf, *mute}), excuse)
         await self._deployment.cut_helpers(helpers, deaf, mute)
 
     async def heal(self) -> None:
-        """Restore the links. A node that has lost no packet does not use the helpers, and so has no excuse."""
+        """Restore the links. A node keeps its excuse only if it has lost packets of a helper on which it depends."""
         if self._deployment is None:
             return
         environment = self._nodes.environment
         ledger = self._nodes.ledger
-        observations = await environment.on_all([*self._exit_counts], environment.observe)
+        dependencies = await environment.on_all([*self._exit_counts], self._deployment.list_dependencies)
         await self._deployment.cut_helpers((), (), ())
-        for node, observation in observations.items():
+        for node in dependencies:
             exit_count = self._exit_counts.pop(node)
-            if observation.caught.get(PacketFilter.CUT_HELPERS):
-                await ledger.withdraw(node, _HEALED, _AFTERMATH_S)
-                self._revivals += 1
-                environment.spawn(self._revive(node, exit_count))
-            else:
+            missed = [dependency for dependency in dependencies[node] if dependency.dropped]
+            if not missed:
                 ledger.retract(node, _HEALED)
+                continue
+            if not any(dependency.is_declared for dependency in missed):
+                ledger.retract_signals(node, _HEALED)  # it may merely push metrics
+            await ledger.withdraw(node, _HEALED, _AFTERMATH_S)
+            self._revivals += 1
+            environment.spawn(self._revive(node, exit_count))
 
     async def finish(self) -> None:
         """Wait until no node can exit because of a healed partition, and all that have done so run again."""

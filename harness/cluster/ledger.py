@@ -7,12 +7,14 @@ where times are in seconds since the start of the run.
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from splitbrain.harness.agent.measurements import NO_ROLE, ProcessCounts
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.environments.base import Machines, Node
 
@@ -21,8 +23,25 @@ LOGS: Final = "log-patterns"
 RECOVERY: Final = "recovery"
 """The checks from which a fault can excuse a node. Nothing excuses a wrong answer."""
 
+NEMESIS_CHECK: Final = "nemesis"
+
+# The causes of downtime.
+KILLED: Final = "killed"
+SHUT_DOWN: Final = "shut down"
 PAUSED: Final = "paused"
+UPGRADED: Final = "upgraded"
+REMOVED: Final = "removed"
+DISK_ERROR: Final = "disk error"
+EXITED: Final = "exited"
+
 DATA_REPLACED: Final = "its data is replaced"
+RUN_ENDS: Final = "the run ends"
+
+DELIBERATE_SIGNALS: Final = ("SIGABRT",)
+"""The crash signals with which a correct program may give up."""
+
+_UNSETTLING_CAUSES = (KILLED, SHUT_DOWN, PAUSED)
+"""Workloads retire keys around this downtime, so another cause here needs a revision (`definition.revisions`)."""
 
 _MIN_CATCH_UP_S = 0.5
 """How long a node that is back counts as catching up, even if its clients succeed: another node may answer them."""
@@ -31,22 +50,29 @@ _MAX_UNSETTLED_S = 5.0
 
 
 class Downtime(msgspec.Struct):
-    """A period in which no process of the node ran, because it was `killed`, `shut down` or `paused`."""
+    """A period in which no process of the node ran or, with a `role`, none of that role."""
 
     node: Node
     cause: str
     begin: float
     end: float = math.inf
+    role: str | UnsetType = UNSET
+
+    @property
+    def has_restart(self) -> bool:
+        """Whether the period has ended with the start of a new process."""
+        return self.cause != PAUSED and self.end < math.inf
 
 
 class Excuse(msgspec.Struct, kw_only=True):
     """A period in which a failure of the `checks` is not held against the node or, without one, against the cluster.
 
     - `until`: the event that ends the period. It lasts at most as long as the run.
-    - `is_certain`: whether a correct system may fail so. If that is uncertain, the failure makes the verdict unknown.
+    - `is_certain`: whether a correct system may fail so. Otherwise this is a *doubt*, and the failure is unknown.
     - `output`: the range of bytes that the node printed meanwhile, without an end if that is the end of the log.
     - `used_by`: the checks that would have failed without the excuse.
     - `signals`: if given, the only crash signals that it covers.
+    - `untested`: the checks that a doubt about the whole run makes unknown even if they find nothing.
     """
 
     node: Node | None
@@ -59,9 +85,17 @@ class Excuse(msgspec.Struct, kw_only=True):
     output: tuple[int, int | None] = (0, None)
     used_by: tuple[str, ...] = ()
     signals: tuple[str, ...] | UnsetType = UNSET
+    untested: tuple[str, ...] | UnsetType = UNSET
 
     def overlaps(self, earliest_ns: int, latest_ns: int) -> bool:
         return self.begin <= latest_ns / 1e9 and earliest_ns / 1e9 <= self.end
+
+
+def build_doubt(reason: str, checks: Iterable[str] = (), untested: Iterable[str] = ()) -> Excuse:
+    """Return a doubt about the whole run. `checks.doubts` applies it."""
+    doubt = Excuse(node=None, checks=tuple(checks), reason=reason, until=RUN_ENDS, begin=0.0, is_certain=False)
+    doubt.untested = tuple(untested) or UNSET
+    return doubt
 
 
 def use_excuse(excuses: Iterable[Excuse], check: str) -> Excuse | None:
@@ -83,8 +117,13 @@ class DisruptionLedger:
         self.excuses: list[Excuse] = []
         self._machines = machines
         self._exits = exits
-        self._down: dict[Node, Downtime] = {}
+        self._down = defaultdict[Node, dict[str, Downtime]](dict)
+        """The downtime that has not ended, by node and role."""
         self._open: list[Excuse] = []
+        self._unsettling: list[Excuse] = []
+        """The open excuses whose reason may harm the latest updates."""
+        self._behind: set[Node] = set()
+        """The nodes that count as catching up once they are back."""
         self._served_ns = served_ns
         self._returned_s: dict[Node, float] = {}
         self._noted_changes = 0
@@ -98,7 +137,7 @@ class DisruptionLedger:
     def is_unsettled(self) -> bool:
         """Whether a node is catching up after its downtime, or has a new excuse, such as a faulty disk."""
         now_s = self._now_s
-        has_new_excuse = any(now_s - excuse.begin < _MAX_UNSETTLED_S for excuse in self._open)
+        has_new_excuse = any(now_s - excuse.begin < _MAX_UNSETTLED_S for excuse in self._unsettling)
         return has_new_excuse or any(self._is_catching_up(node, now_s) for node in self._returned_s)
 
     def _is_catching_up(self, node: Node, now_s: float) -> bool:
@@ -110,22 +149,54 @@ class DisruptionLedger:
         """Note that something happens now which may harm the latest updates."""
         self._noted_changes += 1
 
-    def note_down(self, node: Node, cause: str) -> None:
-        """Note that the node is known not to run, until `note_up`."""
-        if node not in self._down:
-            self._down[node] = Downtime(node, cause, self._now_s)
-            self.downtime.append(self._down[node])
+    # -- downtime
+
+    def note_down(self, node: Node, cause: str, role: str = NO_ROLE, has_ended_process: bool = False) -> None:
+        """Note that the node, or its role, is known not to run until `note_up`.
+
+        If that was known already, a new period begins only if a process has ended, such as one that was paused.
+        """
+        current = self._down[node].get(role)
+        if current is None or has_ended_process:
+            if current is not None:
+                current.end = self._now_s
+            self._down[node][role] = Downtime(node, cause, self._now_s, role=role or UNSET)
+            self.downtime.append(self._down[node][role])
+        if cause in _UNSETTLING_CAUSES and role == NO_ROLE and node not in self._behind:
+            self._behind.add(node)
             self.note_change()
 
-    def note_up(self, node: Node) -> None:
-        """Note that the node may run from now on."""
-        if (downtime := self._down.pop(node, None)) is not None:
-            downtime.end = self._now_s
-            self._returned_s[node] = downtime.end
+    def note_up(self, node: Node, cause: str | None = None) -> None:
+        """End the downtime of the node and of its roles, or only that with this cause. It may run from now on."""
+        for role, downtime in self.find_downtime(node).items():
+            if cause in (None, downtime.cause):
+                downtime.end = self._now_s
+                del self._down[node][role]
+        if node in self._behind and not self.is_down(node):
+            self._behind.remove(node)
+            self._returned_s[node] = self._now_s
             self.note_change()
+
+    def note_restart_after_exit(self, node: Node, role: str) -> None:
+        """Note the start of a process that had exited by itself. When it did is uncertain, so the period is empty."""
+        now_s = self._now_s
+        self.downtime.append(Downtime(node, EXITED, now_s, now_s, role or UNSET))
 
     def is_down(self, node: Node) -> bool:
-        return node in self._down
+        return NO_ROLE in self._down[node]
+
+    def find_downtime(self, node: Node) -> dict[str, Downtime]:
+        """Return the node's downtime that has not ended, by role."""
+        return dict(self._down[node])
+
+    def count_processes(self, node: Node, role: str) -> ProcessCounts:
+        """Return how many starts and stops of the role's command the downtime accounts for."""
+        periods = [down for down in self.downtime if down.node == node and down.role in (UNSET, role)]
+        starts = sum(down.has_restart for down in periods)
+        stops = sum(down.cause not in (PAUSED, EXITED) for down in periods)
+        return ProcessCounts(starts, stops)
+
+    # -- excuses and doubts
 
     async def excuse(
         self,
@@ -135,6 +206,7 @@ class DisruptionLedger:
         until: str,
         is_certain: bool = True,
         signals: tuple[str, ...] | UnsetType = UNSET,
+        is_unsettling: bool = True,
     ) -> None:
         """Excuse the node from now on, until `withdraw` is called with the same `until`."""
         await self._exits.poll_node(node)
@@ -146,13 +218,15 @@ class DisruptionLedger:
             excuse.signals = signals
             self.excuses.append(excuse)
             self._open.append(excuse)
-            self.note_change()
+            if is_unsettling:
+                self._unsettling.append(excuse)
+                self.note_change()
 
     async def withdraw(self, node: Node, until: str, delay_s: float = 0) -> bool:
         """End the node's excuses that last until this, for exits after `delay_s`. Return whether one covers an exit."""
-        if not (ending := [excuse for excuse in self._open if (excuse.node, excuse.until) == (node, until)]):
+        if not (ending := self._list_open(node, until)):
             return False
-        self._open = [excuse for excuse in self._open if excuse not in ending]
+        self._close_excuses(ending)
         end = self._now_s + delay_s
         await self._exits.poll_node(node)
         printed = await self._machines.count_printed_bytes(node)
@@ -163,9 +237,22 @@ class DisruptionLedger:
 
     def retract(self, node: Node, until: str) -> None:
         """Delete the node's excuses that last until this, because their reason has turned out not to apply."""
-        for excuse in [excuse for excuse in self._open if (excuse.node, excuse.until) == (node, until)]:
-            self._open.remove(excuse)
+        retracted = self._list_open(node, until)
+        self._close_excuses(retracted)
+        for excuse in retracted:
             self.excuses.remove(excuse)
+
+    def retract_signals(self, node: Node, until: str) -> None:
+        """Let the node's excuses that last until this cover no crash signal."""
+        for excuse in self._list_open(node, until):
+            excuse.signals = ()
+
+    def _list_open(self, node: Node, until: str) -> list[Excuse]:
+        return [excuse for excuse in self._open if (excuse.node, excuse.until) == (node, until)]
+
+    def _close_excuses(self, ending: Sequence[Excuse]) -> None:
+        self._open = [excuse for excuse in self._open if excuse not in ending]
+        self._unsettling = [excuse for excuse in self._unsettling if excuse not in ending]
 
     def list_excused(self, check: str) -> list[Node]:
         """Return the nodes that are certainly excused from the check just now."""
@@ -179,6 +266,11 @@ class DisruptionLedger:
             excuse.end = self._now_s
             excuse.is_certain = False
             self.excuses.append(excuse)
+
+    def doubt_run(self, reason: str | None, checks: Iterable[str] = (), untested: Iterable[str] = ()) -> None:
+        """Given a reason, note that it may explain any failure of `checks`, and that `untested` ones prove nothing."""
+        if reason is not None and all(excuse.reason != reason for excuse in self.excuses):
+            self.excuses.append(build_doubt(reason, checks, untested))
 
     def close(self) -> None:
         """End all periods, because the run is over."""

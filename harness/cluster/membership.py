@@ -13,7 +13,7 @@ from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING, NamedTuple
 
 from splitbrain.harness.cluster.exits import quote_exit
-from splitbrain.harness.cluster.ledger import EXITS, LOGS
+from splitbrain.harness.cluster.ledger import DELIBERATE_SIGNALS, EXITS, LOGS, REMOVED
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
@@ -31,7 +31,7 @@ _TRANSFER_TIMEOUT_S = 1.0
 _RETRY_DELAY_S = 0.1
 _CALL_DELAY_S = 0.25
 _MAX_WAITS_FOR_LATE_CALLS = 2
-_REMOVED = "it is removed"
+_REMOVAL_ENDS = "it is removed"
 
 
 class Members:
@@ -53,6 +53,8 @@ class Members:
         """How long the members that the current change removes keep running with their data."""
         self._steps: Sequence[Collection[Node]] = ()
         self._vacant: set[Node] = set()
+        self._leaving: set[Node] = set()
+        """The nodes whose removal has been requested, and may have taken effect even if the request has failed."""
         self._attempts = 0
         self._is_changing = False
         self.failure: EnvironmentFailure | None = None
@@ -72,7 +74,9 @@ class Members:
         """Kill the node's member, delete its data, and mark the node vacant, without reconfiguring the cluster."""
         # Mark the node first, or a triggered fault that ends meanwhile would restart the old member without its data.
         self._vacant.add(node)
+        await self._cluster.kill(node, REMOVED)
         await self._environment.wipe(node)
+        await self._end_removal(node)
         if self.on_replaced is not None:
             await self.on_replaced(node)
 
@@ -103,6 +107,10 @@ class Members:
         """Return whether the node's member has been destroyed and has no replacement yet."""
         return node in self._vacant
 
+    def is_leaving(self, node: Node) -> bool:
+        """Return whether the node's data is gone, or a change that is in progress may delete it at any moment."""
+        return node in self._vacant or node in self._leaving or any(node not in step for step in self._steps)
+
     async def transfer(self, node: Node) -> str | None:
         """Ask the leader to hand over to the node. Return None if it agreed, and else what happened instead."""
         name = self._environment.member(node)[0] if self.joined_nodes is None else node
@@ -130,6 +138,11 @@ class Members:
             for node in sorted(self._vacant.intersection(nodes)):
                 await self._cluster.start(node)
                 self._vacant.remove(node)
+            for node in self._list_others(nodes):
+                await self._excuse_removal(node, "the removal of its member was requested", is_unsettling=False)
+            staying = sorted(self._leaving.intersection(nodes))
+            await self._start_exited(staying)  # the change may need their votes
+
             self._attempts += 1  # start at another node each time: a node may wrongly believe that it is the leader
             first = environment.nodes[self._attempts % len(environment.nodes)]
             members = dict(environment.member(node) for node in nodes)
@@ -137,15 +150,28 @@ class Members:
             change = self._system.change_members
             if not await connections.call_adapter(change, connections, first, members, _CHANGE_TIMEOUT_S):
                 return False
-            removed = sorted(set(environment.nodes).difference(nodes, self._vacant))
+
+            for node in staying:
+                await self._end_removal(node)
+            await self._start_exited(staying)
+            removed = self._list_others(nodes)
             await self._linger(removed)
             for node in removed:
                 await self.end(node)
-                await self._cluster.ledger.withdraw(node, _REMOVED)
         except EnvironmentFailure as failure:
             self.failure = failure
             return False
         return True
+
+    def _list_others(self, nodes: Collection[Node]) -> list[Node]:
+        """Return the other nodes that have a member."""
+        return sorted(set(self._environment.nodes).difference(nodes, self._vacant))
+
+    async def _start_exited(self, nodes: Sequence[Node]) -> None:
+        """Start the members that have exited for a removal which was then called off."""
+        for node in nodes:
+            if await self._environment.unexpected_exits(node) and not self._cluster.ledger.is_down(node):
+                await self._cluster.start(node)
 
     async def _linger(self, removed: Collection[Node]) -> None:
         """Leave the removed members running for a while. They may exit or refuse clients, but not mislead them."""
@@ -154,8 +180,18 @@ class Members:
                 await self._excuse_removal(node)
             await self._environment.sleep(self.linger_s)
 
-    async def _excuse_removal(self, node: Node) -> None:
-        await self._cluster.ledger.excuse(node, (EXITS, LOGS), "its member is being removed", until=_REMOVED)
+    async def _excuse_removal(
+        self, node: Node, reason: str = "its member is being removed", is_unsettling: bool = True
+    ) -> None:
+        """Let the member exit from now on: it may learn of its removal before the caller does."""
+        self._leaving.add(node)
+        await self._cluster.ledger.excuse(
+            node, (EXITS, LOGS), reason, _REMOVAL_ENDS, signals=DELIBERATE_SIGNALS, is_unsettling=is_unsettling
+        )
+
+    async def _end_removal(self, node: Node) -> None:
+        self._leaving.discard(node)
+        await self._cluster.ledger.withdraw(node, _REMOVAL_ENDS)
 
 
 class CallError(NamedTuple):
@@ -188,6 +224,7 @@ class SingleMembers(Members):
 
     async def end(self, node: Node) -> None:
         self._vacant.add(node)
+        await self._cluster.kill(node, REMOVED)
         await self._cluster.programs.clear(node)  # the member keeps its name until it has been removed
 
     @property
@@ -231,7 +268,6 @@ class SingleMembers(Members):
             await self._environment.sleep(_CALL_DELAY_S)
         await self._linger({node} - self._vacant)
         await super().end(node)
-        await self._cluster.ledger.withdraw(node, _REMOVED)
         self._removed.add(node)
 
     async def _add(self, node: Node) -> bool:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager
 
+from splitbrain.harness.agent.measurements import NO_ROLE, ProcessCounts
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.cluster.leadership import Leadership
-from splitbrain.harness.cluster.ledger import PAUSED, DisruptionLedger
+from splitbrain.harness.cluster.ledger import KILLED, PAUSED, SHUT_DOWN, UPGRADED, DisruptionLedger
 from splitbrain.harness.environments.base import Capability, Environment, Node, NodeObservation, Programs, Shutdown
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.warnings import SHUTDOWN
 from splitbrain.harness.systems.base import NodeStatus, System
 
 _POLL_S = 0.1
@@ -20,7 +23,7 @@ _MAX_TRAFFIC_SAMPLES = 4
 class LiveNodes:
     """The nodes of an environment, and the system that runs on them.
 
-    Faults stop and start nodes through this class, not through the environment, so that the ledger has their downtime.
+    Nodes are stopped and started only through this class, so that the ledger has all of their downtime.
     """
 
     def __init__(self, environment: Environment, system: System) -> None:
@@ -34,7 +37,11 @@ class LiveNodes:
         self.ledger = DisruptionLedger(environment, self.exits, self.served_ns)
         self.list_unreachable: Callable[[], Collection[Node]] = tuple
         """Returns the nodes to which a fault drops packets. Those of the harness must not count as its evidence."""
-        self._paused: set[Node] = set()
+        self._paused: dict[Node, str] = {}
+        """The role that was told to pause at each node, or `NO_ROLE`."""
+        self._starting: list[Node] = []
+        self._interrupted: Collection[Node] = ()
+        self._counts_after_setup: Mapping[Node, Mapping[str, ProcessCounts]] = {}
         self._is_quiet = False
 
     @property
@@ -51,35 +58,125 @@ class LiveNodes:
         is_told = self.system.client_process_pool is not None and self.system.has_leader
         return is_told or system.status is not System.status or system.ask_status is not System.ask_status
 
-    async def start(self, node: Node) -> None:
-        self._paused.discard(node)
-        self.ledger.note_up(node)
-        await self.environment.start(node)
+    # -- stopping and starting
 
-    async def kill(self, node: Node) -> bool:
-        was_running = await self.environment.kill(node)
-        self.ledger.note_down(node, "killed")
+    async def setup(self) -> None:
+        """Create the nodes, and start them for the first time. The ledger must account for every later start."""
+        await self.environment.setup()
+        self._counts_after_setup = await self._count_processes()
+
+    async def start(self, node: Node) -> None:
+        """Start those of the node's processes that are not running."""
+        while node in self._interrupted:
+            await self.environment.sleep(_POLL_S)
+        self._starting.append(node)
+        try:
+            await self._start_and_record(node)
+        finally:
+            self._starting.remove(node)
+
+    async def _start_and_record(self, node: Node) -> None:
+        environment = self.environment
+        stopped = {role for role, down in self.ledger.find_downtime(node).items() if down.cause != PAUSED}
+        self._paused.pop(node, None)
+        self.ledger.note_up(node)
+        if NO_ROLE in stopped:
+            await environment.start(node)
+            return
+
+        # A process may exit at any moment, so only its supervisor can tell whether there was anything to start.
+        before = await environment.count_processes(node)
+        await environment.start(node)
+        after = await environment.count_processes(node)
+        for role, counts in after.items():
+            if role not in stopped and counts.starts > before.get(role, ProcessCounts()).starts:
+                self.ledger.note_restart_after_exit(node, role)
+
+    async def kill(self, node: Node, cause: str = KILLED, role: str = NO_ROLE) -> bool:
+        """Kill the node, or one of its roles. Return whether it was running."""
+        if role == NO_ROLE:
+            was_running = await self.environment.kill(node)
+        else:
+            was_running = await self.programs.kill_role(node, role)
+        self.ledger.note_down(node, cause, role, has_ended_process=was_running)
         return was_running
 
-    async def stop(self, node: Node, timeout_s: float) -> Shutdown:
+    async def stop(self, node: Node, timeout_s: float, cause: str = SHUT_DOWN) -> Shutdown:
         outcome = await self.environment.stop(node, timeout_s)
-        self.ledger.note_down(node, "shut down")
+        self.ledger.note_down(node, cause, has_ended_process=outcome.was_running)
+        if outcome.was_killed:
+            warning = f"{node} did not exit within {timeout_s:g} s of SIGTERM, and was killed"
+            self.environment.warnings.add(SHUTDOWN, warning)
         return outcome
 
-    async def pause(self, node: Node) -> bool:
+    async def upgrade(self, node: Node) -> str | None:
+        """Restart the node gracefully with the new version, and describe that. Return None if it has it already."""
+        if (await self.observe_node(node)).is_upgraded:
+            return None
+        await self.stop(node, self.programs.upgrade_timeout_s, UPGRADED)
+        await self.programs.upgrade(node)
+        await self.start(node)
+        return self.programs.describe_version(node)
+
+    async def pause(self, node: Node, role: str = NO_ROLE) -> bool:
         """Threads stop some time after the signal, so the downtime begins only when `observe_node` sees that."""
-        self._paused.add(node)
-        return await self.environment.pause(node)
+        self._paused[node] = role
+        if role == NO_ROLE:
+            return await self.environment.pause(node)
+        return await self.programs.pause_role(node, role)
 
     async def resume(self, node: Node) -> None:
-        self._paused.discard(node)
-        self.ledger.note_up(node)
+        self._paused.pop(node, None)
+        self.ledger.note_up(node, PAUSED)
         await self.environment.resume(node)
+
+    @asynccontextmanager
+    async def interrupt(self, nodes: Sequence[Node]) -> AsyncIterator[None]:
+        """Keep the nodes down during the block. Then each runs, is paused or stays down, as it did before."""
+        self._interrupted = nodes
+        try:
+            while any(node in self._starting for node in nodes):
+                await self.environment.sleep(_POLL_S)
+            samples = await self.on_all(nodes, self.environment.sample_process)
+            running = [node for node in nodes if samples[node].is_running]
+            await self.on_all(running, self.kill)
+            yield
+        finally:
+            self._interrupted = ()
+        await self.on_all(running, self._restore)
+
+    async def _restore(self, node: Node) -> None:
+        """Start an interrupted node, and repeat what active faults have done to its processes."""
+        paused_role = self._paused.get(node)
+        downtime = self.ledger.find_downtime(node)
+        await self.start(node)
+        for role, down in downtime.items():
+            if role != NO_ROLE and down.cause != PAUSED:
+                await self.kill(node, down.cause, role)
+        if paused_role is not None:
+            await self.pause(node, paused_role)
+
+    async def find_unrecorded(self) -> str | None:
+        """Describe starts or stops that the harness has caused, but that the ledger lacks; None if there are none."""
+        for node, roles in (await self._count_processes()).items():
+            for role, seen in roles.items():
+                initial = self._counts_after_setup[node].get(role, ProcessCounts())
+                recorded = initial.add(*self.ledger.count_processes(node, role))
+                if seen.starts > recorded.starts or seen.stops > recorded.stops:
+                    action = "stopped" if seen.stops > recorded.stops else "started"
+                    return f"splitbrain {action} {node} without recording its downtime; please report this bug"
+        return None
+
+    async def _count_processes(self) -> dict[Node, Mapping[str, ProcessCounts]]:
+        return {node: await self.environment.count_processes(node) for node in self.environment.nodes}
+
+    # -- observing
 
     async def observe_node(self, node: Node) -> NodeObservation:
         observation = await self.environment.observe(node)
-        if observation.paused and node in self._paused:
-            self.ledger.note_down(node, PAUSED)
+        role = self._paused.get(node)
+        if role is not None and observation.roles.get(role, observation).paused:
+            self.ledger.note_down(node, PAUSED, role)
         return observation
 
     async def describe_missing_points(self) -> str | None:

@@ -34,9 +34,19 @@ from splitbrain.harness.compose.startup import (
     ServiceState,
     describe_unhealthy,
     is_restarted,
+    list_needed_helpers,
 )
 from splitbrain.harness.compose.system import ComposeSystem, list_jobs
-from splitbrain.harness.environments.base import Capability, Deployment, Node, Obstacle
+from splitbrain.harness.environments.base import (
+    Capability,
+    Dependency,
+    Deployment,
+    Node,
+    NodeObservation,
+    Obstacle,
+    PacketFilter,
+    StartNode,
+)
 from splitbrain.harness.environments.docker import containers, resources
 from splitbrain.harness.environments.docker.base_image import require_image
 from splitbrain.harness.environments.docker.system_image import PodEnvironment
@@ -44,6 +54,7 @@ from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADL
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.nodes.warnings import EVIDENCE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import HELPER_LOGS
 from splitbrain.harness.systems.commands import ask_adapter
@@ -86,6 +97,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._purpose = purpose
         assert system.project is not None
         self._project = system.project
+        self.warnings.include(self._project.warnings)
         self._replicas = name_replicas(self._project.services, system.nodes, len(self.nodes))
         self._service_of = {name: service for service, names in self._replicas.items() for name in names}
         self._original = expand_replicas(self._project.model, self._replicas)
@@ -177,6 +189,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             self.stray_data = None
 
         await self._create_services()
+        await self._watch_contacts()
         self._prepare_clients()
         await self._start_until_nodes_run()
 
@@ -203,13 +216,20 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         timeout_s = self._system.startup_timeout_s
         deadline_ns = self.now_ns() + int(timeout_s * 1e9)
         while True:
-            wait = await self._start_due_services()
+            wait = await self._start_due_services(self.start)
             if not wait or self._started.issuperset(self.nodes):
                 return
             if self.now_ns() > deadline_ns:
                 hint = f"if it needs longer, raise {describe_setting('startup_timeout')}"
                 raise EnvironmentFailure(f"the nodes did not start within {timeout_s:g} s: {wait}; {hint}")
             await self.sleep(_POLL_S)
+
+    async def _watch_contacts(self) -> None:
+        """Notice which helpers the nodes connect to. A node may do that only once, as soon as it starts."""
+        addresses = self._addresses
+        of_helpers = {*addresses.values()} - {addresses[node] for node in self.nodes}
+        if of_helpers and Capability.PARTITION in self.capabilities:
+            await self._filters.watch_contacts(sorted(of_helpers))
 
     def _prepare_clients(self) -> None:
         """Let client processes start in their service. If they run on this machine, watch where they connect."""
@@ -356,14 +376,14 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     # -- starting services
 
-    async def _start_due_services(self) -> str | None:
+    async def _start_due_services(self, restart: StartNode) -> str | None:
         """Start the services whose dependencies are met. Return what the others wait for; None if there are none."""
         states = await self._inspect_services()
         pending = self._service_of.keys() - self._started
         try:
             waits = {name: self._dependencies.find_wait(name, states) for name in sorted(pending)}
         except ServiceExited as error:
-            if error.service in self.nodes and await self.restart_exited(self.nodes, is_startup=True):
+            if error.service in self.nodes and await self.restart_exited(self.nodes, restart, is_startup=True):
                 return str(error)
             raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
 
@@ -402,8 +422,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._known_stopped.discard(container)
         await self.crashes.record(node)
         await self._start_services([service])
+        self._count(node, NO_ROLE, starts=1)
 
-    async def restart_exited(self, nodes: Collection[Node], is_startup: bool = False) -> bool:
+    async def restart_exited(self, nodes: Collection[Node], restart: StartNode, is_startup: bool = False) -> bool:
         """Apply the nodes' restart policies, with delays that grow as the engine's do."""
         is_restarting = False
         started = [node for node in nodes if node in self._started]
@@ -418,7 +439,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 continue
 
             self.say(f"restarting {node}, which {await self._describe_exit(node)}")
-            await self.start(node)
+            await restart(node)
             delay_ns = _FIRST_RESTART_NS * 2**count
             self._restarts[node] = count + 1, self.now_ns() + delay_ns
             # Many nodes exit until their peers are up. Such an exit counts only if faults hit the first start.
@@ -427,9 +448,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 self._exits.pop(node, None)
         return is_restarting
 
-    async def continue_startup(self) -> str | None:
+    async def continue_startup(self, restart: StartNode) -> str | None:
         """Start the helpers that have waited for nodes, and wait for all health checks, jobs and ports."""
-        dependency = await self._start_due_services()
+        dependency = await self._start_due_services(restart)
         states = await self._inspect_services()
         for name, state in states.items():
             if state.exit_code is not None and name in self._helpers and name not in self._exited_helpers:
@@ -459,9 +480,12 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         if code and helper in self._jobs and self._system.jobs:
             raise EnvironmentFailure(f"the job {helper} {await self._describe_exit(helper)}")
         if code:
-            self.say(f"warning: the service {helper} {await self._describe_exit(helper)}")
+            await self._warn_of_exit(helper)
         self._exited_helpers.add(helper)
         self._jobs = [job for job in self._jobs if job != helper]
+
+    async def _warn_of_exit(self, helper: str) -> None:
+        self.warnings.add(f"service {helper}", f"the service {helper} {await self._describe_exit(helper)}")
 
     def abandon_jobs(self) -> bool:
         if self._system.jobs:  # the user has listed them, so they must finish
@@ -469,7 +493,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         guessed = [job for job in self._jobs if job in self._started]
         for job in guessed:
             self._jobs.remove(job)
-            self.say(f"warning: {job} is still running, so it may be no job; list the real ones, as in `jobs: []`")
+            advice = "list the real ones, as in `jobs: []`"
+            self.warnings.add(f"service {job}", f"{job} is still running, so it may be no job; {advice}")
         return bool(guessed)
 
     async def _check_port(self, node: Node) -> str | None:
@@ -540,6 +565,25 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         addresses = sorted({known[name] for name in helpers})
         await self._filters.cut_helpers(addresses, deaf, mute)
 
+    async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
+        traffic = await self._filters.measure_helpers(node)
+        declared = list_needed_helpers([node], self._original["services"], self.nodes)
+        return [
+            Dependency(name, name in declared, traffic.dropped.get(address, 0))
+            for name, address in self._addresses.items()
+            if name in declared or address in traffic.contacted
+        ]
+
+    async def observe(self, node: Node) -> NodeObservation:
+        """Count only the dropped packets of the node's dependencies. Those of a metrics scraper prove nothing."""
+        observation = await super().observe(node)
+        if not observation.caught.get(PacketFilter.CUT_HELPERS):
+            return observation
+        addresses = self._addresses  # several helpers may share one
+        dropped = {addresses[needed.helper]: needed.dropped for needed in await self.list_dependencies(node)}
+        caught = {**observation.caught, PacketFilter.CUT_HELPERS: sum(dropped.values())}
+        return msgspec.structs.replace(observation, caught=caught)
+
     async def clear(self, node: Node) -> int:
         """Delete the node's data, and put back what its volumes held before its first start."""
         count = await super().clear(node)
@@ -571,13 +615,28 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return obstacles
 
     async def find_recovery_obstacle(self, served_ns: int) -> Obstacle | None:
-        """A helper that has failed is an obstacle too, unless the cluster has served without it."""
+        """Warn of helpers that have failed. One that may be needed is an obstacle, unless clients were served since."""
         states = await self._inspect_services()
-        for name, state in states.items():
-            exit_ns = state.exit_ns - self.origin.wall_ns
-            if name in self._helpers and state.exit_code and exit_ns > served_ns:
+        failed = [name for name, state in states.items() if name in self._helpers and state.exit_code]
+        for name in failed:
+            await self._warn_of_exit(name)
+        for name in failed:
+            exit_ns = states[name].exit_ns - self.origin.wall_ns
+            if exit_ns > served_ns and await self._may_be_needed(name):
                 return Obstacle(f"the helper service {name} {await self._describe_exit(name)}", exit_ns)
         return await super().find_recovery_obstacle(served_ns)
+
+    async def _may_be_needed(self, helper: str) -> bool:
+        """Return whether a node or the clients may depend on the helper, as far as their connections can be seen."""
+        addresses = self._addresses
+        is_beside_node = addresses.get(helper) in {addresses[node] for node in self.nodes}
+        if is_beside_node or self._client_service is not None or Capability.PARTITION not in self.capabilities:
+            return True
+        dependencies = await gather_all(map(self.list_dependencies, self.nodes))
+        used = [dependency.helper for own in dependencies for dependency in own]
+        used += self._list_replicas(self._system.reachable)
+        indirect = list_needed_helpers([*self.nodes, *used], self._original["services"], self.nodes)
+        return helper in used or helper in indirect
 
     async def fetch(self, directory: Path) -> None:
         await super().fetch(directory)
@@ -588,4 +647,4 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 target.parent.mkdir(exist_ok=True)
                 await self._engine.call(f"read the log of {name}", save, ENGINE_DEADLINE_S)
             except (EnvironmentFailure, OSError) as error:
-                self.say(f"{name}: no log: {error}")
+                self.warnings.add(EVIDENCE, f"{name}: no log: {error}")

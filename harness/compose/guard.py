@@ -9,10 +9,8 @@ import json
 import os
 import re
 import stat
-import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
 
 from splitbrain.harness.compose.expansion import count_replicas, is_unique
@@ -21,7 +19,7 @@ from splitbrain.harness.compose.network import HOST_GATEWAY, list_machine_names
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.project import Project
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.safety.escape import shell, terminal
+from splitbrain.harness.safety.escape import shell
 
 _DEFAULT_FILE = r"(docker-)?compose\.ya?ml"
 _OVERRIDES = [f"{stem}.override.{suffix}" for stem in ("compose", "docker-compose") for suffix in ("yml", "yaml")]
@@ -30,9 +28,8 @@ _FILE_SETTING = r"""(?m)^(?:export )?COMPOSE_FILE=["']?([^"'\s]+)"""
 """The value in a line of `.env` such as `export COMPOSE_FILE="compose.yaml:test.yaml"`."""
 
 
-@cache  # an adapter and its base class have the same project
-def _warn(text: str) -> None:
-    print(terminal(f"warning: {text}"), file=sys.stderr)
+def _warn(project: Project, text: str) -> None:
+    project.warnings.add("project", text)
 
 
 def warn_of_omitted_files(project: Project) -> None:
@@ -45,7 +42,8 @@ def warn_of_omitted_files(project: Project) -> None:
     if omitted:
         files = [*map(os.path.relpath, project.files), *omitted]
         flags = " ".join(f"--compose {shell(file)}" for file in files)
-        _warn(f"`docker compose up` would also merge {', '.join(omitted)}, which this test leaves out; add it: {flags}")
+        problem = f"`docker compose up` would also merge {', '.join(omitted)}, which this test leaves out"
+        _warn(project, f"{problem}; add it: {flags}")
 
 
 def _list_default_files(file: Path) -> list[Path]:
@@ -77,7 +75,7 @@ def warn_of_unmounted(project: Project, copied: Collection[str]) -> None:
     for name in copied:
         path = Path(os.path.normpath(project.file.parent / name))
         if not any(path.is_relative_to(source) for source in sources):
-            _warn(f"`copied` has {name}, which no service mounts; give the path as it is in `volumes`")
+            _warn(project, f"`copied` has {name}, which no service mounts; give the path as it is in `volumes`")
 
 
 def leave_out_refused(project: Project, optional: Collection[str]) -> Project:
@@ -85,7 +83,7 @@ def leave_out_refused(project: Project, optional: Collection[str]) -> Project:
     refused = []
     for name in sorted(optional):
         if problem := next(_find_problems(project.services[name]), None):
-            _warn(f"the service {name} is in a profile of the nodes, but is left out, because it {problem}")
+            _warn(project, f"the service {name} is in a profile of the nodes, but is left out, because it {problem}")
             refused.append(name)
     return project.without(refused)
 
@@ -94,7 +92,7 @@ def require_isolable(project: Project, nodes: Collection[str], jobs: Collection[
     """Raise `UsageError` for the first setting with which a run could reach something that is not its own."""
     for name, service in project.services.items():
         for risk in _find_risks(service):
-            _warn(f"the service {name} {risk}, through which it could change what is outside the test")
+            _warn(project, f"the service {name} {risk}, through which it could change what is outside the test")
 
     for name, service in project.services.items():
         problems = list(_find_problems(service))

@@ -4,18 +4,25 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import cached_property
+from dataclasses import dataclass, field, replace
+from functools import cache, cached_property
 from pathlib import Path
 
 from splitbrain.harness.compose.expansion import expand_hooks
 from splitbrain.harness.compose.program import Model, read_model
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.safety.escape import short
+from splitbrain.harness.nodes.warnings import Warnings
+from splitbrain.harness.safety.escape import short, terminal
 
 SECTION = "x-splitbrain"
+
+
+@cache  # several adapters may have the same project
+def _show(line: str) -> None:
+    print(terminal(line), file=sys.stderr)
 
 
 @dataclass(frozen=True)
@@ -24,6 +31,8 @@ class Project:
 
     files: Sequence[Path]
     model: Model
+    warnings: Warnings = field(default_factory=lambda: Warnings(_show), compare=False)
+    """They are shown when the project is loaded, and each run stores them."""
 
     @classmethod
     def load(cls, *files: Path) -> Project:
@@ -82,11 +91,11 @@ class Project:
 
     def without(self, names: Collection[str]) -> Project:
         services = {name: service for name, service in self.services.items() if name not in names}
-        return Project(self.files, self.model | {"services": services})
+        return replace(self, model=self.model | {"services": services})
 
     def _merge(self, more: Model) -> Project:
         more = expand_hooks(more)
         model = dict(self.model)
         for section in ("services", "networks", "volumes", "secrets", "configs"):
             model[section] = self.model.get(section, {}) | more.get(section, {})
-        return Project(self.files, model)
+        return replace(self, model=model)

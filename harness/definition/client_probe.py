@@ -29,6 +29,7 @@ from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.environments.docker import containers, engine, resources
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.systems.base import System
 
 if TYPE_CHECKING:
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 _GRACE_S = 10.0
 
 _answers: dict[tuple[type[System], ClientCommand, float], frozenset[str] | None] = {}
+_warnings: dict[tuple[type[System], ClientCommand], Warnings] = {}
 
 
 def ask_operations(
@@ -50,12 +52,18 @@ def ask_operations(
         elif issubclass(system, ComposeSystem) and system.project and engine.why_unavailable() is None:
             _answers[key] = asyncio.run(_ask_in_service(command, command.service, system.project, timeout_s, say))
         if key in _answers and _answers[key] is None:  # not refused, because it may work once there are nodes
-            say(
-                f"warning: the client {command} did not report ready without a node, so its `status` is not used and "
+            _warnings.setdefault((system, command), Warnings(say)).add(
+                "client",
+                f"the client {command} did not report ready without a node, so its `status` is not used and "
                 f"the default workload is {system.workloads[0]}; print ready before connecting, or raise "
-                f"{describe_setting('startup_timeout')} if it needs more than {timeout_s:g} s"
+                f"{describe_setting('startup_timeout')} if it needs more than {timeout_s:g} s",
             )
     return _answers.get(key)
+
+
+def find_warnings(system: type[System], command: ClientCommand) -> Warnings:
+    """Return the warnings of `ask_operations`, so that each run with this client can store them."""
+    return _warnings.get((system, command), Warnings())
 
 
 def _build_variables(port: int) -> dict[str, str]:

@@ -17,13 +17,20 @@ The suite in tests/conformance runs against every implementation.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import Listener, Measurement, PortUse, ProcessExit, ProcessSample
+from splitbrain.harness.agent.measurements import (
+    Listener,
+    Measurement,
+    PortUse,
+    ProcessCounts,
+    ProcessExit,
+    ProcessSample,
+)
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.environments.digest import Digest
@@ -37,6 +44,7 @@ from splitbrain.harness.nodes.capabilities import Capability as Capability
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.nodes.runtime import Connections, Runtime
 from splitbrain.harness.nodes.runtime import Node as Node
+from splitbrain.harness.nodes.warnings import Warnings
 
 Pair = tuple[Node, Node]
 """A direction of the network: (source, destination)."""
@@ -46,6 +54,9 @@ Grudge = Mapping[Node, frozenset[Node]]
 
 FaultControl = Callable[..., Coroutine[Any, Any, object]]
 """Carries out `NodeLocation.stop` or the like, given the names of the fault, node and method, and its arguments."""
+
+StartNode = Callable[[Node], Awaitable[None]]
+"""Starts a node through the cluster, which records that."""
 
 M = TypeVar("M", bound=Measurement)
 
@@ -81,6 +92,17 @@ class Obstacle(NamedTuple):
     since_ns: int = 0
 
 
+class Dependency(NamedTuple):
+    """A helper that a node connects to, or that the project declares as its dependency.
+
+    `dropped` counts the packets between the two that the current partition has dropped.
+    """
+
+    helper: str
+    is_declared: bool
+    dropped: int
+
+
 class Shutdown(NamedTuple):
     """The outcome of a graceful stop. A node `was_killed` if it did not exit in time."""
 
@@ -91,7 +113,8 @@ class Shutdown(NamedTuple):
 class FaultActions(Runtime):
     """The primitives that inject and undo faults. Every action may raise `EnvironmentFailure`.
 
-    All are idempotent except `redeliver_packets`, and `wipe`, which picks a new member name each time.
+    All are idempotent except `redeliver_packets`, and `wipe`, which picks a new member name each time. Only `start`,
+    `stop` and `kill` start or end a process, and only `cluster.nodes` calls them after the setup.
     """
 
     nodes: tuple[Node, ...]
@@ -199,7 +222,8 @@ class FaultActions(Runtime):
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
         """Set how the node's disk behaves from the next write on, whether the node is running or not.
 
-        The disk layer may kill the node to begin or end a fault. The caller starts it again.
+        With the disk layer, the node must be down when a corruption begins, and when a fault ends that is `volatile`
+        or `causes_errors`.
         """
 
     @property
@@ -211,7 +235,7 @@ class FaultActions(Runtime):
 
     @abstractmethod
     async def wipe(self, node: Node) -> None:
-        """SIGKILL the node and remove its data. It next starts as a new member of the cluster."""
+        """Remove the data of a node that is down. It next starts as a new member of the cluster."""
 
     @abstractmethod
     def member(self, node: Node) -> tuple[str, str]:
@@ -240,11 +264,11 @@ class Machines(Runtime):
         Raises `UsageError` if that is impossible here, `EnvironmentFailure` if it failed.
         """
 
-    async def continue_startup(self) -> str | None:
+    async def continue_startup(self, restart: StartNode) -> str | None:
         """After `setup`, start what had to wait for the nodes. Return what is not ready yet; None if all is."""
         return None
 
-    async def restart_exited(self, nodes: Collection[Node], is_startup: bool = False) -> bool:
+    async def restart_exited(self, nodes: Collection[Node], restart: StartNode, is_startup: bool = False) -> bool:
         """Restart those of the nodes that have exited, if their deployment does so. Return whether it does for any."""
         return False
 
@@ -293,7 +317,7 @@ class Machines(Runtime):
     async def teardown(self) -> bool:
         """Stop and remove everything that `setup` made, and return whether all of it is gone.
 
-        Safe after a failed `setup`, and twice. What cannot be removed is reported through `say`, not raised.
+        Safe after a failed `setup`, and twice. What cannot be removed is a warning, not an error.
         """
 
     @abstractmethod
@@ -333,6 +357,10 @@ class Machines(Runtime):
         """Return the exits of the node's process that the harness did not cause."""
         return ()
 
+    @abstractmethod
+    async def count_processes(self, node: Node) -> Mapping[str, ProcessCounts]:
+        """Return the starts and stops that the harness has caused, as their supervisor saw them, by role."""
+
     async def last_log_line(self, node: Node) -> str | None:
         """Return the last line that the node printed; None if it printed nothing."""
         return None
@@ -348,13 +376,15 @@ class Machines(Runtime):
 
     @abstractmethod
     async def fetch(self, directory: Path) -> None:
-        """Copy each node's log and trace to `directory/<node>/`; what is missing is reported through `say`."""
+        """Copy each node's log and trace to `directory/<node>/`; what is missing is a warning."""
 
 
 class Programs(ABC):
     """What is possible only if the nodes are programs with files. Every action may raise `EnvironmentFailure`."""
 
     crashes: CrashRecorder
+    upgrade_timeout_s = 30.0
+    """How long the old version may take to exit before an upgrade kills it. Kubernetes allows the same."""
 
     @abstractmethod
     async def kill_role(self, node: Node, role: str) -> bool:
@@ -365,15 +395,16 @@ class Programs(ABC):
         """SIGSTOP only the processes of this role. Return whether the node was running it."""
 
     @abstractmethod
-    async def upgrade(self, node: Node) -> str | None:
-        """Stop the node gracefully, and start the new version on the same data. Later starts keep that version.
+    async def upgrade(self, node: Node) -> None:
+        """Let a node that is down run the new version, on the same data, from its next start on."""
 
-        Returns the new command or image, or None if the node had been upgraded before and was left alone.
-        """
+    @abstractmethod
+    def describe_version(self, node: Node) -> str:
+        """Return the command or the image with which the node was last started."""
 
     @abstractmethod
     async def clear(self, node: Node) -> int:
-        """SIGKILL the node and delete its data. Return the number of files. Needs `Capability.DATA`."""
+        """Delete the data of a node that is down. Return the number of files. Needs `Capability.DATA`."""
 
     @abstractmethod
     async def prepare(self, node: Node) -> None:
@@ -389,7 +420,7 @@ class Programs(ABC):
 
     @abstractmethod
     async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
-        """SIGKILL the node, durably damage one file, and describe that. Return None if there is no such file."""
+        """Durably damage one file of a node that is down, and describe that. Return None if there is no such file."""
 
     @abstractmethod
     async def read_file(self, node: Node, name: str) -> bytes | None:
@@ -420,6 +451,10 @@ class Deployment(ABC):
         """Drop the packets from the helpers to exactly the `deaf` nodes, and from exactly the `mute` ones to them."""
 
     @abstractmethod
+    async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
+        """Return the helpers on which the node depends. One that only connects to the node is not among them."""
+
+    @abstractmethod
     def abandon_jobs(self) -> bool:
         """Let `continue_startup` no longer wait for helpers that may never finish. Return whether it did for any."""
 
@@ -440,9 +475,10 @@ class Environment(Machines, FaultActions, Connections):
     """After `setup`: the digests of the system's own images, if nodes run in those, by name or by service."""
 
     def __init__(self, nodes: tuple[Node, ...], say: Callable[[str], None]) -> None:
-        """`say` takes one-line notices for the user, such as what is being built."""
+        """`say` takes one-line notices of progress, such as what is being built. Problems go to `warnings`."""
         self.nodes = nodes
         self.say = say
+        self.warnings = Warnings(say)
         self.address_changes = 0
         """How often a node's address has changed. Clients that were created earlier may have the wrong one."""
 

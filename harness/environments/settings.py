@@ -13,6 +13,7 @@ class PacketFilter(StrEnum):
     CUT = "partition"
     CUT_CLIENTS = "clients"
     CUT_HELPERS = "helpers"
+    CONTACTS = "contacts"
     SHAPE = "packets"
     ISOLATE = "events"
 

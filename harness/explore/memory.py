@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.explore.sweep import Sweep
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.untrusted import BadRecord
-from splitbrain.harness.store import Say, save
+from splitbrain.harness.store import save
 
 DIRECTORY = ".points"
 
@@ -44,9 +44,9 @@ def merge_sweeps(store: Path, sweeps: Mapping[str, Sweep]) -> None:
 class Memory:
     """The file of one sweep."""
 
-    def __init__(self, store: Path, name: str, say: Say) -> None:
+    def __init__(self, store: Path, name: str, warn: Callable[[str], None]) -> None:
         self._path = store / DIRECTORY / f"{name}.json"
-        self._say = say
+        self._warn = warn
         self._sweep = Sweep()
         self._is_usable = True
 
@@ -89,4 +89,4 @@ class Memory:
             yield
         except (OSError, BadRecord, EnvironmentFailure) as error:
             self._is_usable = False
-            self._say(f"crash points are not remembered: {error}; repair or delete {self._path}")
+            self._warn(f"crash points are not remembered: {error}; repair or delete {self._path}")

@@ -88,6 +88,7 @@ class Auditor:
         if observations.unrecovered is not None:
             await on_probed_keys.request_all_keys(ONE_ATTEMPT)
             return False
+        observations.impaired.update(await probes.find_impaired())
         limit_s = session.test.recovery_limit_s
         observations.unserved = await on_probed_keys.request_all_keys(session.environment.now_ns() + int(limit_s * 1e9))
         if not observations.unserved:

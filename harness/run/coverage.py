@@ -7,12 +7,11 @@ from msgspec.structs import replace
 
 from splitbrain.harness.checks.audit import list_gaps
 from splitbrain.harness.checks.exercised import DAMAGE_WARNING, PROFILE, list_warnings
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.judge import Results, add_warnings
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.definition.profiles import ELECTIONS, MIX
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.faults.data import REPLACED
-from splitbrain.harness.nemesis.faults.process import KILLED_AFTER_S
 from splitbrain.harness.nemesis.substitution import describe_substitutions
 from splitbrain.harness.systems.base import System
 
@@ -20,7 +19,7 @@ _MIN_NODES_FOR_FAILOVER = 3
 
 
 def add_coverage(results: Results, test: Test, system: System, observations: RunObservations) -> Results:
-    """Return the results with the number of failovers and the warnings. A cluster that never formed has neither."""
+    """Add the number of failovers, and warnings of what the whole run did not exercise, if its cluster has formed."""
     if observations.leadership is None:
         return results
     failovers = observations.leadership.failovers
@@ -32,11 +31,21 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         has_explored=results.profile is not UNSET,
         points=None if results.points is UNSET else results.points,
     )
-    if late := _list_nodes(results, KILLED_AFTER_S):
-        advice = "if it needs longer, raise the limit, as in shutdown:timeout=30s"
-        warnings["shutdown"] = f"{', '.join(late)} did not exit in time after SIGTERM, and was killed; {advice}"
+    if reason := results.skipped.get(f"{PROFILE} {test.profile}"):
+        warnings[f"{PROFILE} {test.profile}"] = f"the profile {test.profile} was not tested: {reason}"
+    if observations.substitutions:
+        warnings["context"] = describe_substitutions(observations.substitutions)
+    results = replace(results, failovers=failovers if system.has_leader else UNSET, expects_failover=expects_failover)
+    return results if _is_cut_short(observations) else add_warnings(results, warnings)
+
+
+def list_cluster_warnings(results: Results, observations: RunObservations) -> dict[str, str]:
+    """Return what could not be confirmed of one cluster, by topic. No other cluster of the run makes up for that."""
+    if _is_cut_short(observations):
+        return {}
+    warnings = {}
     replaced = _list_nodes(results, REPLACED)
-    if refused := sorted({*observations.absent, *replaced}):
+    if refused := sorted({*observations.absent, *observations.impaired, *replaced}):
         nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
         warnings[DAMAGE_WARNING] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
     if observations.silent and results.faults:
@@ -47,17 +56,12 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
         warnings["audit"] = "; ".join(gaps)
     if observations.has_unconfirmed_members:
         warnings["members"] = "no change of membership was confirmed; let the leader's `status` report `members`"
-    if reason := results.skipped.get(f"{PROFILE} {test.profile}"):
-        warnings[f"{PROFILE} {test.profile}"] = f"the profile {test.profile} was not tested: {reason}"
-    if observations.substitutions:
-        warnings["context"] = describe_substitutions(observations.substitutions)
-    is_cut_short = observations.failure is not None or observations.ended_early_ns is not None
-    return replace(
-        results,
-        failovers=failovers if system.has_leader else UNSET,
-        expects_failover=expects_failover,
-        warnings={} if is_cut_short else warnings,
-    )
+    return warnings
+
+
+def _is_cut_short(observations: RunObservations) -> bool:
+    """Return whether the run ended early. It is then not valid, and a list of all that it missed would not help."""
+    return observations.failure is not None or observations.ended_early_ns is not None
 
 
 def _list_nodes(results: Results, key: str) -> list[str]:

@@ -18,6 +18,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Programs
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.warnings import EVIDENCE
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.crash_files import locate_archive, locate_record, read_crashes
@@ -42,7 +43,7 @@ async def keep_crashes(
         try:
             await _save_crashes(environment.crashes, results, cluster.served_ns, run)
         except (EnvironmentFailure, OSError) as error:
-            environment.say(f"the crashes of the nodes could not be saved: {error}")
+            environment.warnings.add(EVIDENCE, f"the crashes of the nodes could not be saved: {error}")
 
 
 async def _save_crashes(recorder: CrashRecorder, results: Results, served_ns: Mapping[str, int], run: Path) -> None:

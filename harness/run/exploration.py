@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.exercised import POINT, Request
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.judge import Results, add_warnings
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.cluster.ledger import PAUSED
+from splitbrain.harness.cluster.ledger import KILLED, SHUT_DOWN
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import find_situation
@@ -29,10 +29,11 @@ from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, WaitForUpdate, awaits_first_update, parse_scenario
 from splitbrain.harness.nemesis.selection import RecurringFault
+from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
 from splitbrain.harness.run.substitutes import SubstituteRounds
 from splitbrain.harness.safety.untrusted import BadRecord
-from splitbrain.harness.store import RunDirectory, Say
+from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.stored_runs.files import load_assignment
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.workloads import WORKLOADS
@@ -52,13 +53,13 @@ class ExploredRounds:
 
     records_steps = True
 
-    def __init__(self, test: Test, system: System, directory: RunDirectory, say: Say) -> None:
+    def __init__(self, test: Test, system: System, directory: RunDirectory, warnings: Warnings) -> None:
         assert test.profile is not None
         asked = test.as_requested
         subject = name_subject(system.name, len(asked.nodes), asked.workload, asked.mutant, asked.tuning)
         self._test = test
         self._profile = test.profile
-        self._memory = Memory(directory.store, subject, say)
+        self._memory = Memory(directory.store, subject, partial(warnings.add, "points"))
         self._has_points = self._profile in profiles.POINT_PROFILES
         self._campaign = _find_campaign(directory)
         self._is_stressed = test.tuning != asked.tuning
@@ -161,7 +162,8 @@ class ExploredRounds:
         environment = cluster.environment
         downtime = cluster.ledger.downtime
         while True:
-            down = next((down for down in downtime if down.cause != PAUSED and down.end < math.inf), None)
+            stops = (down for down in downtime if down.cause in (KILLED, SHUT_DOWN) and not down.role)
+            down = next((down for down in stops if down.has_restart), None)
             if down is not None and await cluster.statuses([down.node]):
                 self._restart_s = environment.now_ns() / 1e9 - down.end
                 return
@@ -295,7 +297,7 @@ class ExploredRounds:
             Request(POINT, str(failure), True, skipped="it has failed before; run more seeds")
             for failure in self._list_pending_retries()
         ]
-        return replace(results, requests=requests, warnings={**results.warnings, **self._warnings})
+        return add_warnings(replace(results, requests=requests), self._warnings)
 
     def _list_pending_retries(self) -> list[FailedPoint]:
         """Return the failed points that other runs of the campaign could retry, and that this run did not."""

@@ -5,8 +5,7 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 
 from splitbrain.checkers.history import Event
@@ -14,7 +13,7 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.checks.custom import run_custom_checks
 from splitbrain.harness.clients.base import is_answer
-from splitbrain.harness.cluster.ledger import PAUSED
+from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT, RETIRED_KEYS
 from splitbrain.harness.generator import (
     Generator,
@@ -38,7 +37,9 @@ _SHORT_RECOVERY_LIMIT_S = 10.0
 """The recovery limit when the outcome cannot count against the cluster, for example because a fault was not undone."""
 
 _MIN_UPTIME_S = 2.0
-"""How long a node without `status` is watched after its last start. Many open a port before they load their data."""
+"""How long a node is watched after its last start. Many open a port before they load their data."""
+_MIN_SERVICE_S = 1.5
+"""How long it is watched after its first answer, since the start alone may take longer than that."""
 
 _POLL_S = 0.1
 
@@ -54,6 +55,7 @@ class FinalPhase:
         self._environment = session.environment
         self._observations = session.observations
         self._has_unhealed_fault = False
+        self._exits_before_last_read = 0
         self._audits = session.test.has_revision(RETIRED_KEYS)
         self._limit_s = session.test.recovery_limit_s
         """How long the final reads may take. `heal_and_read` chooses it, and later steps use the same limit."""
@@ -129,9 +131,10 @@ class FinalPhase:
         # While a fault is active, a node has every reason to refuse or to lag.
         audits = self._audits and not self._has_unhealed_fault
         await self._create_final_reads().check_healed(self._limit_s, audits)
+        self._exits_before_last_read = len(self._cluster.exits.seen)
         # This is asked every time, since systemd forgets an exit when the closing faults restart the node.
         killed = await monitors.describe_external_kills(self._cluster)
-        self._observations.interference = self._observations.interference or killed
+        self._cluster.ledger.doubt_run(killed, checks=[RECOVERY], untested=[RECOVERY])
 
     async def _end_faults(self, faults: Sequence[RecurringFault]) -> None:
         """End these faults, and start the nodes that have exited in a way that the adapter expects.
@@ -211,25 +214,28 @@ class FinalPhase:
     async def watch_restarted_nodes(self) -> None:
         """Repeat the final reads if a node exits soon after its last start, although it had opened its port."""
         cluster = self._cluster
-        last_start_s = self._find_last_restart_s()
-        if not self.has_recovered or last_start_s is None or cluster.has_status:
+        restarts_s = {down.node: down.end for down in cluster.ledger.downtime if down.has_restart}
+        # A cluster whose first start was crashed is removed within a second, so its `status` says too little.
+        is_confirmed = cluster.has_status and not self._test.crashes_first_start
+        if not self.has_recovered or not restarts_s or is_confirmed:
             return
-        exit_count = len(cluster.exits.seen)
-        remaining_s = last_start_s + _MIN_UPTIME_S - self._environment.now_ns() / 1e9
+        remaining_s = self._find_end_of_watch_s(restarts_s) - self._environment.now_ns() / 1e9
         await self._environment.sleep(max(remaining_s, 0))
         await cluster.exits.poll()
-        if len(cluster.exits.seen) > exit_count:
+        if len(cluster.exits.seen) > self._exits_before_last_read:
             await start_after_expected_exits(cluster)
             await self.read()
 
-    def _find_last_restart_s(self) -> float | None:
-        """Return the time of the last restart after which a node must be watched, if there was one."""
-        cluster = self._cluster
-        restarts = [down for down in cluster.ledger.downtime if down.cause != PAUSED and down.end < math.inf]
-        if self._test.profile and self._session.control is not None:
-            # Exploration forms many clusters, and saves the wait where a node has answered, and so has loaded its data.
-            restarts = [down for down in restarts if cluster.served_ns.get(down.node, 0) / 1e9 < down.end]
-        return max((down.end for down in restarts), default=None)
+    def _find_end_of_watch_s(self, restarts_s: Mapping[str, float]) -> float:
+        """Return until when the nodes must be watched, given when each was last started."""
+        ends_s = [started_s + _MIN_UPTIME_S for started_s in restarts_s.values()]
+        unanswered = dict(restarts_s)
+        for answer in filter(is_answer, self._session.recorder.peek()):
+            node = self._test.find_node(answer.process)
+            if node in unanswered and answer.time / 1e9 > unanswered[node]:
+                ends_s.append(answer.time / 1e9 + _MIN_SERVICE_S)
+                del unanswered[node]
+        return max(ends_s)
 
     async def run_custom_checks(self) -> None:
         """Run the adapter's checks while the nodes are still there."""

@@ -1,22 +1,24 @@
 """Crash nodes in their first start. A cluster starts only once, so each round needs a new one.
 
 The first cluster, the *control*, starts undisturbed: a crash can be blamed for a cluster that does not form only if a
-cluster forms without it. Every cluster is checked in full. The run keeps the files of the last cluster, which is the
-one that failed if any did.
+cluster forms without it. Every cluster is checked in full. The run combines their results, and keeps the files of the
+last cluster, which is the one that failed if any did.
 """
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.exercised import POINT, PointRow, sum_point_rows
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.doubts import is_untested
+from splitbrain.harness.checks.exercised import FAULT, POINT, Request, sum_point_rows
+from splitbrain.harness.checks.judge import EarlierCluster, Results, add_warnings
 from splitbrain.harness.checks.observations import Round, RunObservations
+from splitbrain.harness.cluster.ledger import NEMESIS_CHECK
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.points import PointWatch
 from splitbrain.harness.errors import EnvironmentFailure
@@ -26,6 +28,7 @@ from splitbrain.harness.nemesis.scenario import (
     assign_roles,
     find_first_start,
 )
+from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.actors import create_nemesis, create_player
 from splitbrain.harness.run.faults import select_session_faults
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, RoundSource
@@ -117,22 +120,23 @@ class ClusterSeries:
 
     def __init__(self, test: Test, source: RoundSource, directory: RunDirectory, now_ns: Callable[[], int]) -> None:
         self.control: RunObservations | None = None
-        self.points: list[PointRow] = []
-        """The crash points of all clusters so far."""
+        self._results: list[Results] = []
+        self._failovers = 0
         self._test = test
         self._source = source
         self._directory = directory.path
         self._now_ns = now_ns
         self._kept_files = {DEFINITION, *(path.name for path in directory.path.iterdir())}
         self._deadline_ns = 0
-        self._cluster_count = 0
         self._misses = 0
         """How many clusters in a row were to be crashed, but had no fault."""
 
     def note_cluster(self, observations: RunObservations, results: Results) -> None:
         """Learn from a cluster that has been checked. The time limit counts from the end of the control."""
-        self._cluster_count += 1
-        self.points = sum_point_rows([*self.points, *(results.points or ())])
+        self._results.append(results)
+        if observations.leadership is not None:  # the last cluster reports the failovers of all
+            observations.leadership.failovers += self._failovers
+            self._failovers = observations.leadership.failovers
         if self.control is None:
             self.control = observations
             self._deadline_ns = self._now_ns() + int(self._test.time_limit_s * 1e9)
@@ -144,7 +148,7 @@ class ClusterSeries:
         """Return whether to continue after the latest cluster, which had these results."""
         if not _has_passed(results):
             return False
-        if self._cluster_count == 1:
+        if len(self._results) == 1:
             return True  # that was the control, so no first start has been crashed yet
         if self._source.substitutes.is_pending:
             # The last cluster was to repeat the crash of an earlier run, but the program now comes to that crash point
@@ -161,6 +165,28 @@ class ClusterSeries:
         retries = sum(request.count for request in results.requests if request.kind == POINT)
         return self._misses < MAX_INCOMPLETE_ROUNDS + retries
 
+    def combine_results(self) -> Results:
+        """Return the results of the last cluster, with the points, requests, warnings and records of the others."""
+        *earlier, last = self._results
+        if not earlier:
+            return last
+        points = sum_point_rows(row for results in self._results for row in results.points or ())
+        combined = msgspec.structs.replace(
+            last,
+            points=points or last.points,
+            requests=_combine_requests(self._results),
+            earlier_clusters=[
+                EarlierCluster(results.operations, results.faults, results.exits, results.downtime, results.excuses)
+                for results in earlier
+            ],
+        )
+        warnings = Warnings()
+        for results in earlier:
+            for topic, text in results.warnings.items():
+                if text != last.warnings.get(topic):
+                    warnings.add(topic, f"in an earlier cluster, {text}")
+        return add_warnings(combined, warnings.by_topic)
+
     def remove_files(self) -> None:
         """Remove what the latest cluster has left in the run's directory. Raises `EnvironmentFailure`."""
         try:
@@ -174,8 +200,24 @@ class ClusterSeries:
             raise EnvironmentFailure(f"{self._directory}: the files of a cluster cannot be removed: {error}") from error
 
 
+def _combine_requests(clusters: Sequence[Results]) -> list[Request]:
+    """Return each request once. It has happened if it did in any cluster, and the faults of all clusters count."""
+    combined: dict[tuple[str, str], Request] = {}
+    for results in clusters:
+        for request in results.requests:
+            key = request.kind, request.name
+            earlier = combined.get(key)
+            if earlier is None or not earlier.count:
+                combined[key] = request
+            elif request.kind == FAULT:
+                combined[key] = msgspec.structs.replace(earlier, count=earlier.count + request.count)
+            elif request.count:  # the evidence of a profile already includes the earlier clusters
+                combined[key] = request
+    return list(combined.values())
+
+
 def _has_passed(results: Results) -> bool:
     """Return whether a cluster passed its checks. Without faults, it is excused from the check that they happened."""
-    if results.faults:
+    if results.faults or is_untested(NEMESIS_CHECK, results.excuses):
         return results.verdict is Verdict.VALID
-    return all(check.verdict is Verdict.VALID for name, check in results.checks.items() if name != "nemesis")
+    return all(check.verdict is Verdict.VALID for name, check in results.checks.items() if name != NEMESIS_CHECK)

@@ -17,6 +17,7 @@ from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.nodes.timeouts import read_timeouts
+from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.environment import create_environment
 from splitbrain.harness.run.runner import run, run_first_starts
 from splitbrain.harness.run.wrapper import WRAPPERS
@@ -67,10 +68,8 @@ def run_here(
         say(f"nodes run with {', '.join(f'{name}={value}' for name, value in tuning.items()) or 'default settings'}")
     system = test.new_system(clock_base)
     test = settle_timeouts(test, system)
-    for name in find_ignored_checks(system):
-        say(f"{system.name}.checks: {name} will not run, because it does not subclass splitbrain.Check")
-    _warn_about_workload(test, say)
     environment = create_environment(test, system, directory.path, say)
+    _warn_about_test(test, system, environment.warnings)
     may_leak = environment.is_simulated and environment.has_processes
     run_again = partial(_run_again, test, say) if may_leak and repeats_failure else None
     with watch(environment):
@@ -97,13 +96,24 @@ def _run_again(test: Test, say: Say) -> Results:
         return run_test(test, RunDirectory(scratch, scratch), repeats_failure=False)
 
 
-def _warn_about_workload(test: Test, say: Say) -> None:
-    """Say what the test cannot do, because its workload does not declare that this is safe."""
+def _warn_about_test(test: Test, system: System, warnings: Warnings) -> None:
+    """Warn of what the test cannot do, because its adapter, its workload or its client lacks something."""
+    for name in find_ignored_checks(system):
+        cause = "it does not subclass splitbrain.Check"
+        warnings.add("checks", f"{system.name}.checks: {name} will not run, because {cause}")
+
     workload = WORKLOADS.find(test.workload)
     if test.fail_fast and not workload.is_prefix_closed:
-        say(f"--fail-fast can see only crashes, because the workload {workload.name} does not set `is_prefix_closed`")
+        cause = f"the workload {workload.name} does not set `is_prefix_closed`"
+        warnings.add("workload", f"--fail-fast can see only crashes, because {cause}")
     if test.has_rounds and not workload.is_repeatable:
-        say(f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`: running one")
+        cause = "it does not set `is_repeatable`"
+        warnings.add("workload", f"the workload {workload.name} cannot run in rounds, because {cause}: running one")
+
+    if test.client_command is not None:
+        from splitbrain.harness.definition.client_probe import find_warnings  # simulated runs need no asyncio
+
+        warnings.include(find_warnings(test.system_class, test.client_command))
 
 
 def settle_timeouts(test: Test, system: System) -> Test:

@@ -6,8 +6,12 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 
+from splitbrain.harness.checks.doubts import is_untested
+from splitbrain.harness.checks.exit_policy import find_unexplained_exits
+from splitbrain.harness.checks.judge import SYSTEM_CHECKS
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
+from splitbrain.harness.cluster.ledger import NEMESIS_CHECK, RECOVERY
 from splitbrain.harness.environments.base import Deployment, Programs
 from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure
@@ -28,7 +32,7 @@ async def start_nodes(session: Session) -> None:
     environment = session.environment
     if isinstance(environment, Programs) and (session.test.drop_data or not session.system.keep_data):
         environment.crashes.no_data = NO_DATA_WANTED
-    await environment.setup()
+    await session.cluster.setup()
 
 
 async def form_cluster(session: Session, first_start: FirstStartCrash | None) -> bool:
@@ -84,8 +88,9 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
     if environment.points is not None:
         observations.points = await environment.points.count(session.test.nodes)
     observations.unused = await environment.find_unused()
-    observations.stray_data = await environment.describe_stray_data()
 
+    cluster.ledger.doubt_run(await environment.describe_stray_data(), untested=[NEMESIS_CHECK])
+    cluster.ledger.doubt_run(await cluster.find_unrecorded(), checks=[RECOVERY], untested=[NEMESIS_CHECK])
     cluster.ledger.doubt_recovery(cluster.members.find_obstacle(), since_ns=0)
     last_served_ns = max(cluster.served_ns.values(), default=0)
     if obstacle := await environment.find_recovery_obstacle(last_served_ns):
@@ -102,7 +107,17 @@ async def collect_exits(session: Session) -> None:
     if session.system.node_exit_is_failure or session.policy.watches_exits:
         await session.cluster.exits.poll()
         session.observations.exits = [*session.cluster.exits.seen]
+        _doubt_after_external_exit(session)
     session.observations.stall_limit_s = session.system.stall_limit_s
+
+
+def _doubt_after_external_exit(session: Session) -> None:
+    """If something outside the test has ended a node, the run says nothing about recovery."""
+    ledger = session.cluster.ledger
+    unexplained = find_unexplained_exits(session.cluster.exits.seen, ledger.excuses)
+    external = session.observations.exit_policy.find_external(unexplained)
+    if external and not is_untested(RECOVERY, ledger.excuses):
+        ledger.doubt_run(str(external[0]), checks=[RECOVERY], untested=[RECOVERY])
 
 
 async def fetch_logs(session: Session) -> None:
@@ -152,6 +167,8 @@ class Teardown:
         observations = session.observations
         retraction = await self._close_client_processes()
         observations.layer_failure = await self._find_layer_failure(retraction)
+        every_check = [*SYSTEM_CHECKS, *observations.custom_checks]
+        session.cluster.ledger.doubt_run(observations.layer_failure, checks=every_check, untested=[NEMESIS_CHECK])
         observations.images = session.environment.images
         await stop_abandoned_faults(session.cluster)
         await fetch_logs(session)

@@ -12,12 +12,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.warnings import TEARDOWN, Warnings
 from splitbrain.harness.safety.untrusted import is_text
-from splitbrain.harness.store import NODE_FILES, Say, save
+from splitbrain.harness.store import NODE_FILES, save
 
 
-def remove_node_data(run: Path, nodes: Iterable[str], say: Say) -> None:
-    """Remove the directory `data` of each node, without following symbolic links. Errors are only reported.
+def remove_node_data(run: Path, nodes: Iterable[str], warnings: Warnings) -> None:
+    """Remove the directory `data` of each node, without following symbolic links. Errors are only warnings.
 
     Call this in the namespace of the nodes: only there may the harness delete the files of their other user ids.
     """
@@ -28,7 +29,7 @@ def remove_node_data(run: Path, nodes: Iterable[str], say: Say) -> None:
             elif data.is_dir():
                 shutil.rmtree(data)
         except OSError as error:
-            say(f"{data} cannot be removed: {error}")
+            warnings.add(TEARDOWN, f"{data} cannot be removed: {error}")
 
 
 def list_node_files(run: Path, nodes: Iterable[str]) -> list[str]:

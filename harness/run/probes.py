@@ -13,6 +13,7 @@ from msgspec import Struct
 from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.coverage import describe_last_error
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE, AuditProblem
+from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
 from splitbrain.harness.run.node_clients import NodeClients
@@ -129,6 +130,22 @@ class Probes:
             if problem := self._judge(kind, errors):
                 return problem
         return None
+
+    async def find_impaired(self) -> list[Node]:
+        """Return the nodes that are excused from recovering, and at which a kind fails that all others serve."""
+        excused = [node for node in self._session.cluster.ledger.list_excused(RECOVERY) if node in self._nodes]
+        shared = [kind for kind in self._workload.list_kinds() if kind in self._session.successes.shared_kinds]
+
+        def find_lacking() -> dict[Node, list[str]]:
+            kinds = {node: [kind for kind in shared if node not in self._list_succeeded(kind)] for node in excused}
+            return {node: own for node, own in kinds.items() if own}
+
+        # No verdict depends on these nodes, so they do not get the whole recovery timeout.
+        for attempt in range(_MIN_ATTEMPTS):
+            for node, kinds in find_lacking().items():
+                self._clients.prepare_attempt(node, attempt)
+                await self._probe_at_once({node: kinds}, prepares_itself=attempt % 2 == 1)
+        return list(find_lacking())
 
     async def _retry(self, kind: str, has_exit: Callable[[], Awaitable[bool]]) -> dict[Node, str] | None:
         """Probe one node at a time, until the recovery timeout. Return their last errors, or None if a node exits."""

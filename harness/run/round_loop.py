@@ -136,6 +136,8 @@ class _RoundLoop(msgspec.Struct):
 
         await self.final_phase.run_lasting_faults()
         await self.final_phase.heal_and_read()
+        if self.first_start is not None:  # now, so that the source learns of a failure at its point
+            await self.final_phase.watch_restarted_nodes()
         session.record_round(timing, played)
         await self.final_phase.run_custom_checks()
         return played

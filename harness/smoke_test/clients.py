@@ -195,7 +195,7 @@ async def check_errors(fixture: Fixture) -> str:
         raise NotApplicable("this step kills every node, which is not done to an existing cluster")
     if not {"read", "write"} <= {*WORKLOADS.find(fixture.test.workload).calls}:
         return await _check_workload_errors(fixture)
-    await environment.on_all(environment.nodes, environment.kill)
+    await environment.on_all(environment.nodes, fixture.cluster.kill)
     raised = []
     for method, arguments in (("read", ()), ("write", (1,)), ("cas", (None, 1))):
         if method not in WORKLOADS.find(fixture.test.workload).calls:
@@ -219,7 +219,7 @@ async def _check_workload_errors(fixture: Fixture) -> str:
         client = await fixture.client(fixture.test.nodes[0])
     except Definite as error:
         raise StepSkipped(f"`client` {fixture.describe_error(error)}") from error
-    await environment.on_all(environment.nodes, environment.kill)
+    await environment.on_all(environment.nodes, fixture.cluster.kill)
     for f, example in fixture.examples.items():
         completion = await workload.carry_out(client, example)
         if completion.type == "ok" or completion.error in ANSWERS:

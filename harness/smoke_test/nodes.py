@@ -172,10 +172,10 @@ async def check_kill(fixture: Fixture) -> str:
     port_use = await environment.find_port_use(node)
     if port_use.elsewhere and not port_use.listeners:  # a node without any TCP port may serve its clients over UDP
         raise StepFailed(f"nothing listens on port {environment.location(node).port}; set `port` to the service's port")
-    await environment.kill(node)
+    await fixture.cluster.kill(node)
     if survivors := _format_listeners(await _find_listeners(fixture, node)):
         raise StepFailed(f"{node} was killed, but {survivors} still listens on its port; {_CHILD_HINT}")
-    await environment.start(node)
+    await fixture.cluster.start(node)
     await require_recovery(fixture, f"{node} was killed and restarted")
     fixture.close()  # the connections to the killed node are broken
     if fixture.last_written is None:
@@ -224,7 +224,7 @@ async def check_pause(fixture: Fixture) -> str:
     nodes = environment.nodes[-1:] if environment.is_formed else environment.nodes
     may_write = not environment.is_formed and fixture.last_written is not None
     writer = await retry_until_served(fixture, lambda: _open_writer(fixture)) if may_write else None
-    await environment.on_all(nodes, environment.pause)
+    await environment.on_all(nodes, fixture.cluster.pause)
     try:
         observations = await environment.on_all(nodes, environment.observe)
         for node, observation in observations.items():
@@ -237,7 +237,7 @@ async def check_pause(fixture: Fixture) -> str:
             await _check_write_while_paused(fixture, writer)
     finally:
         for node in nodes:  # not `on_all`: a simulation that is being aborted cannot wait for other tasks
-            await environment.resume(node)
+            await fixture.cluster.resume(node)
         if writer is not None:
             writer.close()
     await require_recovery(fixture, f"pausing {_join_names(nodes)}")
@@ -306,9 +306,9 @@ async def check_data(fixture: Fixture) -> str:
 
 async def _restart_and_read(fixture: Fixture, search: StrayDataSearch, node: Node) -> None:
     """Restart a node while its changed files are watched. Then repeat a read, in case it loads data only on demand."""
-    await fixture.environment.kill(node)
+    await fixture.cluster.kill(node)
     await search.watch(node)
-    await fixture.environment.start(node)
+    await fixture.cluster.start(node)
     await require_recovery(fixture, f"{node} was killed and restarted")
     fixture.close()
     workload = fixture.test.new_workload()

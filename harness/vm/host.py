@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import os
-import re
 import shutil
 import tarfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -17,8 +15,6 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.checks.node_exits import ExitRow
-from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.profiles import POINT_PROFILES
 from splitbrain.harness.definition.test import Test
@@ -32,24 +28,16 @@ from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.runner import save_results
 from splitbrain.harness.run.wrapper import Inspected, Inspection, Wrapper
 from splitbrain.harness.safety import untrusted
-from splitbrain.harness.store import ARTEFACT, CLIENT_LOG, DEFINITION, RESULTS, RunDirectory, Say, save
+from splitbrain.harness.store import ARTEFACT, DEFINITION, RESULTS, RunDirectory, Say, save
 from splitbrain.harness.stored_runs.logs import list_logs
 from splitbrain.harness.systems.checks import sum_check_timeouts
 from splitbrain.harness.vm import machine, mailbox
 from splitbrain.harness.vm.contents import Contents
+from splitbrain.harness.vm.doubts import account_for_guest, describe_missing_files
 from splitbrain.harness.vm.image import checksum, ensure_image
 from splitbrain.harness.vm.survey import Needs, normalize, survey
 
 _REPORT_INTERVAL_S = 10.0
-_SIGILL = "SIGILL"
-_NOT_FOUND = r"(?i)no such file|not found|NotFound|NoSuchFile|cannot (open|find)|unable to access|is not installed"
-"""A line about a missing file, such as `open /etc/kv.conf: no such file` or `Unable to access jarfile /opt/kv.jar`."""
-_MISSING_PROGRAM = r"(?m)([\w.+-]+)(?=: (?:command )?not found| is not installed|'\s*$)"
-"""`tar` in `sh: 1: tar: not found`, in `tar is not installed`, and in `No such file or directory: 'tar'`."""
-_ABSOLUTE_PATH = r"(?<![\w./])/[\w./+@-]*\w"
-"""`/etc/kv.conf` in `cannot open /etc/kv.conf.`, but nothing in `data/log`."""
-_MADE_BY_GUEST = r"/(proc|sys|dev|run)/|/tmp$"
-_MAX_LISTED_FILES = 5
 
 
 class _Outcome(NamedTuple):
@@ -75,8 +63,9 @@ class VirtualMachine:
 
         outcome = _execute(test, directory.path, say)
         results = _decode_results(outcome.results, directory)
+        events = msgspec.json.Decoder(Event).decode_lines(directory.history.read_bytes())
         results = replace(
-            account_for_guest(results, directory.path, outcome.needs),
+            account_for_guest(test, results, events, directory.path, outcome.needs),
             digest=_compute_digest(directory),
             versions=outcome.versions,
             version=test.version,
@@ -86,7 +75,6 @@ class VirtualMachine:
         )
         if results.verdict is Verdict.INVALID:
             violation_marker.write(directory.path, violation_marker.CheckState.VIOLATION)
-        events = msgspec.json.Decoder(Event).decode_lines(directory.history.read_bytes())
         save_results(test, results, events, directory, say)
         return results
 
@@ -217,68 +205,3 @@ def _compute_digest(directory: RunDirectory) -> str:
     for path in [directory.history, *list_logs(directory.path)]:
         digest.add(path.read_bytes())
     return digest.text()
-
-
-def account_for_guest(results: Results, run: Path, needs: Needs) -> Results:
-    """Make a failure unknown if it may come from something that the guest lacks, and warn of other missing files."""
-    logs = [*list_logs(run), *untrusted.node_files(run, CLIENT_LOG)]
-    texts = [log.read_text(errors="replace") for log in logs]
-    texts += [share.error for share in results.errors]
-    warning = describe_missing_files("\n".join(texts), needs)
-
-    unpassed = {name: check for name, check in results.checks.items() if check.verdict is not Verdict.VALID}
-    doubt = _find_doubt(results, unpassed, warning, needs)
-    if doubt is not None:
-        withdrawn = {name: Check(Verdict.UNKNOWN, f"{check.reason}; {doubt}") for name, check in unpassed.items()}
-        checks = {**results.checks, **withdrawn}
-        return replace(results, verdict=Verdict.UNKNOWN, reason=f"{results.reason}; {doubt}", checks=checks)
-    if warning:
-        return replace(results, warnings={**results.warnings, "missing files": warning})
-    return results
-
-
-def _find_doubt(
-    results: Results, unpassed: Mapping[str, Check], missing_in_logs: str | None, needs: Needs
-) -> str | None:
-    """Return why the guest, and not the system, may be the reason that these checks did not pass; else None."""
-    if any(_involves_illegal_instruction(name, check, results.exits) for name, check in unpassed.items()):
-        return "the guest's processor may lack an instruction; build the program for x86-64-v3"
-
-    # A check quotes the error messages of the nodes and clients that made it fail.
-    quotes = "\n".join(f"{check.reason}\n{check.detail}" for check in unpassed.values())
-    if missing := describe_missing_files(quotes, needs):
-        return missing
-    if results.began_ns is None and not results.faults:  # nothing shows that the system can start in this image
-        return missing_in_logs or "if this works with --env local, add what the guest lacks to `extra_files`"
-    if results.failed_checks.keys() & {"exits", "recovery"}:
-        return missing_in_logs
-    return None
-
-
-def _involves_illegal_instruction(name: str, check: Check, exits: Sequence[ExitRow]) -> bool:
-    """Return whether SIGILL may be why the check with this name did not pass."""
-    if name == "exits":  # an illegal instruction does not excuse an earlier crash of another kind
-        failures = [row for row in exits if row.is_failure]
-        suspects = failures[:1] or exits
-    elif name == "recovery":
-        suspects = exits
-    else:  # the reason may quote a program, such as a node's fatal log line about one of its child processes
-        return _SIGILL in check.reason
-    # A runtime may catch the signal, print its name, and exit in another way.
-    return any(row.signal == _SIGILL or _SIGILL in (row.cause or "") for row in suspects)
-
-
-def describe_missing_files(text: str, needs: Needs) -> str | None:
-    """Name the files that error messages in the text ask for, and that this machine has but the guest has not."""
-    complaints = "\n".join(line for line in text.splitlines() if re.search(_NOT_FOUND, line))
-    paths = re.findall(_ABSOLUTE_PATH, complaints)
-    for program in re.findall(_MISSING_PROGRAM, complaints):
-        if found := shutil.which(program):
-            paths.append(found)
-
-    on_this_machine = {os.path.realpath(path) for path in paths if os.path.exists(path)}
-    in_image = {*needs.paths, *needs.generated}
-    missing = sorted(path for path in on_this_machine - in_image if not re.match(_MADE_BY_GUEST, path))
-    if not missing:
-        return None
-    return f"the guest lacks {', '.join(missing[:_MAX_LISTED_FILES])}; add that to the adapter's `extra_files`"

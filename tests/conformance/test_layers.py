@@ -32,6 +32,7 @@ def test_power_fails_and_the_clock_steps_on_one_node_even_after_the_loss_of_its_
         await ground.kill_agent("n1")
         for node in ("n1", "n2"):
             await run(node, "echo synced >data/file; sync; echo unsynced >>data/file")
+        await environment.kill("n1")
         await environment.set_disk("n1", DiskSetting())
         assert not await environment.is_running("n1")
         await environment.start("n1")
@@ -45,6 +46,7 @@ def test_power_fails_and_the_clock_steps_on_one_node_even_after_the_loss_of_its_
 
         await environment.set_disk("n2", DiskSetting(volatile=True))
         await run("n2", "mkdir db; echo update | tee db/log >requests")
+        await environment.kill("n2")
         await environment.set_disk("n2", DiskSetting())
         await run("n2", "cat db/log")
         files = await environment.stray_data.find()

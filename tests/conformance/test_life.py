@@ -40,6 +40,20 @@ def test_a_cluster_forms_and_serves_every_client(play: Play, tmp_path: Path) -> 
     play(scenario)
 
 
+def test_the_supervisor_counts_each_process_that_was_started_or_stopped_once(play: Play) -> None:
+    async def scenario(stage: Stage) -> None:
+        environment = stage.environment
+        node = NODES[0]
+        (before,) = (await environment.count_processes(node)).values()
+        for action in (environment.stop, environment.start, environment.kill):
+            await action(node)
+            await action(node)
+        (after,) = (await environment.count_processes(node)).values()
+        assert after == before.add(starts=1, stops=2)
+
+    play(scenario)
+
+
 class Broken(Raft):
     """A system whose second node cannot be started."""
 

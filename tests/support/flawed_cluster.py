@@ -10,8 +10,10 @@ A node refuses to start if its file `identity` is damaged. The `flaw` shows only
     exits         it exits with status 3 at the first operation
     exits-once    the same, but only after its first restart
     crashes       it serves, and dies of SIGSEGV four seconds later
+    fades         it takes two seconds to start, serves, and exits a second later
+    fades-later   the same, but only if a crash has interrupted its first start
 
-With `bypassed`, the clients never reach the nodes.
+With `bypassed`, the clients never reach the nodes. With `unsynced`, the primary never syncs its log.
 """
 
 import json
@@ -27,6 +29,7 @@ from pathlib import Path
 from typing import ClassVar
 
 FLAWS = ("none", "mute", "stuck", "dead", "listens", "aborts", "exits", "exits-once", "crashes", "bypassed")
+FLAWS += ("fades", "fades-later", "unsynced")
 READS = ("read", "members", "poll")
 UPDATES = ("write", "add", "append", "enqueue", "dequeue", "acquire", "release")
 EXIT_STATUS = 3
@@ -63,16 +66,20 @@ class Server:
         with open("starts", "ab", buffering=0) as starts:  # outside the data, so that it survives a wipe
             restarts = starts.tell()
             starts.write(b".")
-        is_flawed = restarts == 1 if flaw == "exits-once" else restarts or joins or flaw == "bypassed"
+        is_flawed = restarts == 1 if flaw == "exits-once" else restarts or joins or flaw in ("bypassed", "unsynced")
         self.flaw = flaw if is_flawed else "none"
+        if self.flaw == "fades-later":
+            self.flaw = "none" if Path("loaded").exists() else "fades"
         self.load(Path(data))
+        Path("loaded").touch()
 
     def load(self, data):
         data.mkdir(exist_ok=True)
         if not (data / "identity").exists():
-            with (data / "identity").open("wb", buffering=0) as file:
+            with (data / "identity.new").open("wb", buffering=0) as file:
                 file.write(b"intact" * 10)
                 os.fsync(file.fileno())
+            (data / "identity.new").rename(data / "identity")
         if (data / "identity").read_bytes() != b"intact" * 10 or self.flaw == "dead":
             sys.exit("cannot load the data")
         self.log = (data / "log").open("ab", buffering=0)
@@ -82,18 +89,21 @@ class Server:
                 apply(self.objects, *json.loads(line))
 
     def serve(self):
+        if self.flaw == "fades":
+            time.sleep(2)
         listener = socket.create_server(("", self.port))
-        if self.flaw in ("listens", "crashes", "bypassed"):
+        if self.flaw in ("listens", "crashes", "bypassed", "fades", "unsynced"):
             threading.Thread(target=self.misbehave, daemon=True).start()
         while True:
             threading.Thread(target=self.handle, args=[listener.accept()[0]], daemon=True).start()
 
     def misbehave(self):
-        while self.flaw == "bypassed":  # like most databases it writes while idle, so power failures have evidence
+        # Like most databases it writes while idle, so power failures have evidence.
+        while self.flaw in ("bypassed", "unsynced"):
             self.log.write(b"\n")
             time.sleep(0.05)
-        time.sleep(1 if self.flaw == "listens" else 4)
-        if self.flaw == "listens":
+        time.sleep(4 if self.flaw == "crashes" else 1)
+        if self.flaw != "crashes":
             os._exit(1)
         print("FATAL: null pointer", flush=True)
         os.kill(os.getpid(), signal.SIGSEGV)
@@ -107,6 +117,8 @@ class Server:
                 connection.sendall(json.dumps(self.execute(*request)).encode() + b"\n")
 
     def execute(self, f, *arguments):
+        if f == "leave":
+            os._exit(arguments[0])
         if f == "ready":
             return self.flaw != "stuck"
         if self.flaw in ("aborts", "exits", "exits-once"):
@@ -117,7 +129,8 @@ class Server:
         with self.lock:
             if f in UPDATES:
                 self.log.write(b"\n" + json.dumps([f, *arguments]).encode())
-                os.fsync(self.log.fileno())
+                if self.flaw != "unsynced":
+                    os.fsync(self.log.fileno())
             return apply(self.objects, f, *arguments)
 
 
@@ -209,6 +222,33 @@ class Confirmed(Reporting):
 
     def list_members(self):
         return tuple(sorted(self.members))
+
+
+class Leaving(Reporting):
+    """A member exits with the given status as soon as it learns of its removal, before `change_members` returns."""
+
+    settings: ClassVar = {**Plain.settings, "status": ["1", "139"]}
+    node_exit_is_failure = True
+    members = ("n1", "n2", "n3")
+
+    def status(self, node, nodes):
+        ask((node.address, node.port), "ready", timeout_s=0.4)
+        member = next((member for member in self.members if member.startswith(node.name)), "")
+        return NodeStatus(leads=node.name == "n3", leader="n3", applied=1, member=member, members=self.members)
+
+    async def change_members(self, environment, first, members, timeout_s):
+        for member in {*self.members} - {*members}:
+            node = environment.location(member.partition("/")[0])
+            with suppress(OSError, ValueError):
+                ask((node.address, node.port), "leave", int(self.tuning["status"]))
+        await environment.sleep(0.2)
+        self.members = tuple(members)
+        return True
+
+
+class WithRoles(Plain):
+    def role_commands(self, node, nodes):
+        return {"server": self.command(node, nodes), "idle": [node.python, "-c", "import time; time.sleep(1e6)"]}
 
 
 class Clockless(Plain):

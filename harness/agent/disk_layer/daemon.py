@@ -34,7 +34,7 @@ from .sync import SyncHandler
 from .transfer import export_disk, list_entries, load_disk
 
 VERBS = (
-    *("set_faults", "counts", "sync_all", "lose_power", "keep_failed_writes", "corrupt", "repair", "stop"),
+    *("set_faults", "counts", "sync_all", "lose_power", "evict_dropped_pages", "corrupt", "repair", "stop"),
     *("skip_points", "list_operations", "write_archive"),
 )
 _MS_PER_S = 1000
@@ -133,7 +133,7 @@ class Daemon:
         never_synced = [path for path in losses["files"] if path in new]
         return {**losses, "never_synced": never_synced} if never_synced else {**losses}
 
-    def keep_failed_writes(self, spared: Collection[str] = ()) -> None:
+    def evict_dropped_pages(self, spared: Collection[str] = ()) -> None:
         """Lose the pages that failed syncs have dropped, except in the `spared` files. The node must be down.
 
         If they stayed in the cache, the node's next process could not tell them from durable data. It would append to a

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import subprocess
 import time
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -39,15 +40,15 @@ class FilterError(Exception):
 class FilterCounts:
     """Packet counters of the active chains, by kind: `caught` packets were dropped or queued, `copied` ones duplicated.
 
-    Probes are counted separately. `senders` are the addresses from which `counting_rules` have seen a packet.
-    `observed` packets have matched any rule that only counts.
+    Probes are counted separately. `observed` packets have matched a rule that only counts. They and the `dropped` ones
+    are counted by kind, and then by the first address in their rule.
     """
 
     caught: dict[str, int] = field(default_factory=dict)
     copied: dict[str, int] = field(default_factory=dict)
     probes: int = 0
-    observed: int = 0
-    senders: list[str] = field(default_factory=list)
+    observed: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    dropped: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
 
 
 class Filters:
@@ -132,9 +133,12 @@ class Filters:
                     continue
                 counts.caught[kind] += packets if _CATCHING_TARGETS & set(words) else 0
                 counts.copied[kind] += packets if _COPYING_TARGETS & set(words) else 0
-                counts.observed += 0 if "-j" in words else packets
-                if packets and words[:-1] == ["-s"]:
-                    counts.senders.append(words[-1].partition("/")[0])
+                if packets and words[0] in ("-s", "-d"):
+                    address = words[1].partition("/")[0]
+                    if "DROP" in words:
+                        counts.dropped[kind][address] += packets
+                    elif "-j" not in words:
+                        counts.observed[kind][address] += packets
         return counts
 
     def supports_rules(self, rules: Sequence[str], program: str = _IPV4) -> bool:

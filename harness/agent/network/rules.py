@@ -50,7 +50,13 @@ def drop_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]
 def helper_rules(chain: str, sources: Sequence[str], destinations: Sequence[str]) -> list[str]:
     """Return rules that drop all packets from `sources` and to `destinations`. OUTPUT must jump to the chain too."""
     matches = [*(f"-s {source}" for source in sources), *(f"-d {destination}" for destination in destinations)]
-    return [f"-A {chain} {match} -j DROP" for match in matches]
+    return [*contact_rules(chain, destinations), *(f"-A {chain} {match} -j DROP" for match in matches)]
+
+
+def contact_rules(chain: str, destinations: Sequence[str]) -> list[str]:
+    """Return rules that only count the attempts to connect to each of `destinations`. A reply is no such attempt."""
+    openings = ("-p tcp --syn", "-p udp -m conntrack --ctstate NEW")
+    return [f"-A {chain} -d {destination} {opening}" for destination in destinations for opening in openings]
 
 
 def counting_rules(chain: str, sources: Sequence[str], probe_port: int) -> list[str]:

@@ -75,6 +75,8 @@ class SystemdService(NodeProcess):
 
         Waits a few seconds for the main process, and returns without an error if none appears.
         """
+        if self.state() is None:
+            self.record_start()
         with suppress(ProcessError):  # fails for a unit that has never run
             self._run_systemctl("reset-failed")  # or systemd would refuse frequent restarts
         # Do not wait until the unit is ready, because that may need the other nodes.

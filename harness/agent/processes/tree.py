@@ -16,7 +16,7 @@ from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from ..measurements import ProcessExit
+from ..measurements import ProcessCounts, ProcessExit
 from .pid_file import Process, wait_until
 from .procfs import ProcessState, descendants, read_process_state
 
@@ -52,6 +52,7 @@ class NodeProcess(Process):
 
     def __init__(self, pid_file: Path) -> None:
         super().__init__(pid_file)
+        self._starts_file = pid_file.with_name("starts.agent")
         self._intended_exits_file = pid_file.with_name("ends.agent")
         self._terminated_file = pid_file.with_name("ends.terminated")
         self.listener_pids: set[int] = set()
@@ -85,6 +86,16 @@ class NodeProcess(Process):
     def record_listeners(self, pids: Iterable[int]) -> None:
         """Add to `listener_pids`, so that the death of a daemon counts as an exit of the node."""
         self.listener_pids.update(pids)
+
+    def record_start(self) -> None:
+        """Record that the agent has started the node."""
+        with self._starts_file.open("a", encoding="ascii") as file:
+            file.write("start\n")
+
+    def count(self) -> ProcessCounts:
+        """Return how many processes agents have started, and how many they have ended."""
+        ended = set(read_lines(self._intended_exits_file))  # one that ignores SIGTERM is listed again when it is killed
+        return ProcessCounts(len(read_lines(self._starts_file)), len(ended))
 
     def record_intended_exit(self) -> None:
         """Record that the agent is about to terminate the node, so that the exit is not reported as a crash."""
@@ -169,6 +180,7 @@ class NodeTree(NodeProcess):
         if "error" in reply:
             raise OSError(*reply["error"])
         self._write_pid_file(reply["pid"])
+        self.record_start()
 
     def wait_for_exit_records(self, deadline_s: float) -> None:
         wait_until("the node's supervisor did not exit", lambda: self._supervisor.state() is None, deadline_s)

@@ -61,7 +61,7 @@ _TRACE = "trace.jsonl"
 _KNOWN_NODE_FILES = frozenset(
     {
         *(_TRACE, "node.log", "agent.log", "ends", "ends.agent", "ends.positions", "data"),
-        *("node.pid", "keeper.pid", "slow.pid", "memory.pid", "packets.pid"),
+        *("starts.agent", "node.pid", "keeper.pid", "slow.pid", "memory.pid", "packets.pid"),
         *("clock.json", "disk.json", "disk.json.seen", "killed.json", "memory.json", "packets.json"),
         *(".times", "other-logs.json", store.LOG_TIMES),
         *("nats.conf", "redis.conf", "sentinel.conf", "start.sh", "zoo.cfg"),

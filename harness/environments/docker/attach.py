@@ -39,6 +39,7 @@ from splitbrain.harness.environments.real.rpc import Channel
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation
+from splitbrain.harness.nodes.warnings import TEARDOWN
 from splitbrain.harness.systems.base import System
 
 if TYPE_CHECKING:
@@ -296,10 +297,12 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
                 self._engine, self._token, self._hosts, self._nodes_with_commands, self._stopped, lambda line: None
             )
         except EnvironmentFailure as error:
-            self.say(f"teardown: {error}; {HEAL_HINT}")
+            self.warnings.add(TEARDOWN, f"teardown: {error}; {HEAL_HINT}")
             return False
         if self._engine.unconfirmed_calls:  # a container may still be created, and would then be left behind
-            self.say(f"teardown: the engine has not confirmed: {self._engine.unconfirmed_calls}; {HEAL_HINT}")
+            self.warnings.add(
+                TEARDOWN, f"teardown: the engine has not confirmed: {self._engine.unconfirmed_calls}; {HEAL_HINT}"
+            )
             return False
         return True
 
@@ -382,7 +385,7 @@ class AttachEnvironment(UnmodifiedImageEnvironment):
         self.address_changes += before != (self._locations, self._endpoints)
         if new != old:
             self._moves.append(f"{node} came back at the address {new} instead of {old}")
-            self.say(self._moves[-1])
+            self.warnings.add("addresses", self._moves[-1])
         return renamed
 
     async def _open_channel(self, node: Node, command: list[str]) -> Channel:

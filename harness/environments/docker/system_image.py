@@ -24,6 +24,7 @@ from splitbrain.harness.environments.docker.environment import DockerEnvironment
 from splitbrain.harness.environments.docker.whole_containers import ENGINE_DEADLINE_S, UnmodifiedImageEnvironment
 from splitbrain.harness.environments.real.tasks import gather_all
 from splitbrain.harness.nodes.capabilities import LAYER_CAPABILITIES
+from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
 from splitbrain.harness.systems import commands
 from splitbrain.harness.systems.commands import ask_adapter
 
@@ -38,6 +39,7 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
         DISK: ("SYS_ADMIN", "SYS_CHROOT"),
         CLOCK: ("SYS_PTRACE",),
     }
+    upgrade_timeout_s = SHUTDOWN_TIMEOUT_S  # as with `docker stop`
     _throttled: frozenset[Node] = frozenset()
     """The nodes whose throttling has to be measured, which is slow."""
 
@@ -162,15 +164,12 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
     def _image(self, node: Node) -> str:
         return str((node in self._upgraded and self._system.upgrade_image) or self._system.image)
 
-    async def upgrade(self, node: Node) -> str | None:
-        """Replace the node's containers with new ones on the same volume."""
-        if node in self._upgraded:
-            return None
-        await self.stop(node)
-        self._upgraded.add(node)
+    async def upgrade(self, node: Node) -> None:
+        await super().upgrade(node)
         await self._replace_containers(node)
-        await self.start(node)
-        return f"{self._image(node)} {commands.format_commands(self._read_commands(node))}".strip()
+
+    def describe_version(self, node: Node) -> str:
+        return f"{self._image(node)} {super().describe_version(node)}".strip()
 
     async def throttle(self, node: Node, quota_ms: float) -> None:
         """Set the quota of each of the node's own containers, and make `observe` measure it."""

@@ -28,6 +28,7 @@ from splitbrain.harness.agent.measurements import (
     CpuQuota,
     Listener,
     PortUse,
+    ProcessCounts,
     ProcessExit,
     ProcessSample,
 )
@@ -123,6 +124,7 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         """The engine's Unix time of each container's last exit that has been dealt with."""
         self._exit_locks: defaultdict[Node, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._exits: dict[Node, list[ProcessExit]] = {}
+        self._counts: defaultdict[Node, dict[str, ProcessCounts]] = defaultdict(dict)
         self._log_streams: dict[str, LogStream] = {}
         self._line_handlers: dict[Node, Callable[[list[bytes]], None]] = {}
         self._logs_since = 1.0
@@ -179,14 +181,17 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
     async def start(self, node: Node) -> None:
         await self.unexpected_exits(node)  # record the last exit, since starting the container erases it
         await self.crashes.record(node)
-        for name in self._role_containers(node).values():
-            await self._call_container(f"start {node}", name, containers.start)
+        for role, name in self._role_containers(node).items():
+            if await self._call_container(f"start {node}", name, containers.start):
+                self._count(node, role, starts=1)
             self._known_stopped.discard(name)
 
     async def stop(self, node: Node, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> Shutdown:
         async def stop_container(role: str, name: str) -> int | None:
             work = partial(containers.stop, name=name, timeout_s=timeout_s)
             code = await self._engine.call(f"stop {node}", work, timeout_s + ENGINE_DEADLINE_S)
+            if code is not None:
+                self._count(node, role, stops=1)
             if code:  # the node runs its own code to shut down, and may crash in it
                 async with self._exit_locks[node]:
                     self._last_exit_times[name] = began
@@ -205,8 +210,19 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         await self.unexpected_exits(node)  # or one since the last poll would count as this kill
         self._known_stopped.update(self._select_containers(node, role).values())
         were_running = await self._call_roles("kill", node, containers.kill, role)
+        for own_role, was_running in were_running.items():
+            if was_running:
+                self._count(node, own_role, stops=1)
         await self._layers.note_kill(node)
         return any(were_running.values())
+
+    def _count(self, node: Node, role: str, starts: int = 0, stops: int = 0) -> None:
+        """Count what the engine has confirmed. Its own events do not say who has asked for a start or a stop."""
+        counts = self._counts[node]
+        counts[role] = counts.get(role, ProcessCounts()).add(starts, stops)
+
+    async def count_processes(self, node: Node) -> Mapping[str, ProcessCounts]:
+        return dict(self._counts[node])
 
     async def pause_role(self, node: Node, role: str) -> bool:
         return any((await self._call_roles("pause", node, containers.pause, role)).values())

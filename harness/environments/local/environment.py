@@ -30,8 +30,9 @@ from splitbrain.harness.environments.real.tasks import gather_all, run_in_thread
 from splitbrain.harness.environments.temporary import ScratchDirectory, remove_abandoned
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.warnings import EVIDENCE, TEARDOWN
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.commands import Commands, read_setup_commands, read_start_commands
+from splitbrain.harness.systems.commands import read_setup_commands, read_start_commands
 
 T = TypeVar("T")
 
@@ -166,9 +167,9 @@ class LocalEnvironment(AgentEnvironment):
             _probe_replies[key] = await super()._call_agent(node, verb, **arguments)
         return _probe_replies[key]
 
-    async def _start_processes(self, node: Node, commands: Commands) -> None:
+    async def start(self, node: Node) -> None:
         await self._show_machine_tmp(node)
-        await super()._start_processes(node, commands)
+        await super().start(node)
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         await self._show_machine_tmp(node)
@@ -221,7 +222,7 @@ class LocalEnvironment(AgentEnvironment):
             try:
                 await step()
             except (EnvironmentFailure, OSError) as error:
-                self.say(f"teardown: {error}")
+                self.warnings.add(TEARDOWN, f"teardown: {error}")
                 clean = False
         self._disconnect_agents()
         if self._networks is not None:
@@ -263,7 +264,7 @@ class LocalEnvironment(AgentEnvironment):
                 except shutil.SameFileError:
                     continue
                 except OSError as error:
-                    self.say(f"{node}: no {source.name}: {error.strerror}")
+                    self.warnings.add(EVIDENCE, f"{node}: no {source.name}: {error.strerror}")
             await self._fetch_times(node, directory)
 
 

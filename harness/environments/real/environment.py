@@ -21,7 +21,7 @@ from msgspec.structs import asdict, replace
 
 from splitbrain.harness.agent.deadline import choose_bound_s, scale_to_load
 from splitbrain.harness.agent.libfaketime import FILE as FAKETIME_FILE
-from splitbrain.harness.agent.measurements import KINDS, NO_ROLE, Listener, ProcessExit, ProcessSample
+from splitbrain.harness.agent.measurements import KINDS, NO_ROLE, Listener, ProcessCounts, ProcessExit, ProcessSample
 from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
@@ -65,6 +65,7 @@ from splitbrain.harness.nodes.location import (
 )
 from splitbrain.harness.nodes.runtime import Connection
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.nodes.warnings import EVIDENCE
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import LOG_TIMES, save
 from splitbrain.harness.systems.base import System
@@ -99,8 +100,6 @@ _LAST_PACKET_S = 0.1
 _TRACE_WAIT_S = 0.02
 """How long an agent waits for a trace event or a log line. Other requests are blocked meanwhile."""
 
-_UPGRADE_TIMEOUT_S = 30.0
-"""How long the old version may take to exit before an upgrade kills it. Kubernetes allows the same."""
 _SHUTDOWN_POLL_S = 0.05
 
 _COMMAND_POLL_S = (0.005, 0.1)
@@ -363,7 +362,10 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     # -- processes
 
     async def start(self, node: Node) -> None:
-        await self._start_processes(node, self._read_commands(node))
+        commands = self._read_commands(node)
+        await self.crashes.record(node)
+        for role, command in commands.items():
+            await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
 
     def _read_commands(self, node: Node) -> Commands:
         """Ask the adapter for the commands of the node's current version, and note their roles."""
@@ -373,23 +375,14 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         self._roles |= commands.keys() - {NO_ROLE}
         return commands
 
-    async def _start_processes(self, node: Node, commands: Commands) -> None:
-        await self.crashes.record(node)
-        for role, command in commands.items():
-            await self._call_agent(node, "start", command=command, variables=self._node_variables(node), role=role)
-
     def roles(self) -> Collection[str]:
         return sorted(self._roles)
 
-    async def upgrade(self, node: Node) -> str | None:
-        if node in self._upgraded:
-            return None
-        if (await self.stop(node, _UPGRADE_TIMEOUT_S)).was_killed:
-            self.say(f"{node} did not exit within {_UPGRADE_TIMEOUT_S:.0f} s of SIGTERM: killing it to upgrade it")
+    async def upgrade(self, node: Node) -> None:
         self._upgraded.add(node)
-        commands = self._read_commands(node)
-        await self._start_processes(node, commands)
-        return format_commands(commands)
+
+    def describe_version(self, node: Node) -> str:
+        return format_commands(self._read_commands(node))
 
     def _node_variables(self, node: Node) -> dict[str, str]:
         """Return the environment variables that the node's process gets in addition to those of its agent."""
@@ -549,7 +542,6 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         return await self._call_agent(node, "access_data", **request)
 
     async def clear(self, node: Node) -> int:
-        await self.kill(node)
         async with self._layers.maintenance(node):
             return msgspec.convert(await self._access_data(node, "clear"), int)
 
@@ -566,7 +558,6 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         await self._access_data(node, "save_copies", pattern=pattern)
 
     async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
-        await self.kill(node)
         async with self._layers.maintenance(node):
             arguments = {"kind": kind, "pattern": pattern, "seed": seed, "spared": self._layers.spared}
             return msgspec.convert(await self._access_data(node, "damage", **arguments), str | None)
@@ -672,6 +663,9 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
         return msgspec.convert(await self._call_agent(node, "endings"), list[ProcessExit])
 
+    async def count_processes(self, node: Node) -> Mapping[str, ProcessCounts]:
+        return msgspec.convert(await self._call_agent(node, "count_processes"), dict[str, ProcessCounts])
+
     async def last_log_line(self, node: Node) -> str | None:
         line = await self._call_agent(node, "last_words")
         return None if line is None else str(line)
@@ -694,7 +688,7 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
                 try:
                     await self._fetch_file(node, name, directory / node / PurePosixPath(name).name)
                 except (EnvironmentFailure, OSError) as error:
-                    self.say(f"{node}: no {name}: {error}")
+                    self.warnings.add(EVIDENCE, f"{node}: no {name}: {error}")
             await self._fetch_times(node, directory)
 
     async def _fetch_times(self, node: Node, directory: Path) -> None:

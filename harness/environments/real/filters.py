@@ -34,6 +34,13 @@ class _Request(msgspec.Struct, frozen=True):
     timed: bool = True
 
 
+class HelperTraffic(msgspec.Struct, frozen=True):
+    """The addresses to which a node has tried to connect, and how many packets the current cut has dropped of each."""
+
+    contacted: Collection[str]
+    dropped: Mapping[str, int]
+
+
 class NodeFilters:
     """The filters of an environment's nodes. Each fault replaces all earlier filters of its kind."""
 
@@ -86,6 +93,18 @@ class NodeFilters:
             destinations = addresses if node in mute else []
             requests[node] = _Request("drop_helpers", {"sources": sources, "destinations": destinations})
         await self._replace(PacketFilter.CUT_HELPERS, requests)
+
+    async def watch_contacts(self, addresses: list[str]) -> None:
+        """From now on, notice which nodes connect to these addresses."""
+        request = _Request("watch_contacts", {"destinations": addresses}, timed=False)
+        await self._replace(PacketFilter.CONTACTS, dict.fromkeys(self._nodes, request))
+
+    async def measure_helpers(self, node: Node) -> HelperTraffic:
+        reply = await self._call_agent(node, "count_by_address")
+        observed, dropped = msgspec.convert(reply, list[dict[str, dict[str, int]]])
+        # A cut comes first, and hides the packets that it drops from the other filter.
+        contacted = {*observed.get(PacketFilter.CONTACTS, ()), *observed.get(PacketFilter.CUT_HELPERS, ())}
+        return HelperTraffic(contacted, dropped.get(PacketFilter.CUT_HELPERS, {}))
 
     async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
         """Disturb the packets that these nodes receive from their peers."""

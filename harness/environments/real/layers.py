@@ -165,7 +165,7 @@ class NodeLayers:
         await self._call(node, DISK, "sync_all")
 
     async def set_disk(self, node: Node, setting: DiskSetting) -> None:
-        """End the disk's current fault, and begin that of the setting. Either may kill the node, but not start it.
+        """End the disk's current fault, and begin that of the setting. See `FaultActions.set_disk`.
 
         A volatile disk loses power when it stops being volatile.
         """
@@ -181,17 +181,18 @@ class NodeLayers:
             self._nodes_with_errors.add(node)
         await self._set_faults(node, setting)
         if setting.corrupt:
-            await self._kill_and_damage(node, "corrupt")
+            await self._damage(node, "corrupt")
 
     async def _repair_disk(self, node: Node, setting: DiskSetting) -> None:
         if setting.volatile:
             options = {"torn": setting.torn, "posix": setting.posix is True, "midway": setting.midway is True}
-            await self._kill_and_damage(node, "lose_power", **options)
+            await self._damage(node, "lose_power", **options)
             await self._search.watch(node)
         if node in self._nodes_with_errors:
-            # Many correct programs stop serving after a disk error, until an operator restarts them.
-            await self._environment.kill(node)
-            await self._call(node, DISK, "repair" if setting.corrupt else "keep_failed_writes")
+            if setting.corrupt:
+                await self._call(node, DISK, "repair")
+            else:
+                await self._call(node, DISK, "evict_dropped_pages", spared=self.spared)
             self._nodes_with_errors.remove(node)
         await self._set_faults(node, DiskSetting())
         self._disks[node] = DiskSetting()
@@ -201,8 +202,7 @@ class NodeLayers:
         errors = {"write_error": setting.write_error is True, "times": setting.times or None}
         await self._call(node, DISK, "set_faults", **faults, **errors)
 
-    async def _kill_and_damage(self, node: Node, verb: str, **arguments: object) -> None:
-        await self._environment.kill(node)
+    async def _damage(self, node: Node, verb: str, **arguments: object) -> None:
         arguments |= {"seed": self._disk_random[node].getrandbits(32), "spared": self.spared}
         await self._call_agent(node, "damage_disk", request=secrets.token_hex(8), method=verb, arguments=arguments)
 

@@ -29,6 +29,7 @@ from splitbrain.harness.environments.ssh.hosts import SshHost, validate_host
 from splitbrain.harness.environments.ssh.login import SshAccess, resolve_node_address
 from splitbrain.harness.errors import EnvironmentFailure, UsageError, missing_package
 from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.warnings import TEARDOWN
 from splitbrain.harness.systems.base import System
 
 _RESOLVE_DEADLINE_S = 10.0
@@ -141,7 +142,9 @@ class SshEnvironment(AgentEnvironment):
             await connection.connect()
             await installation.clean(connection, self._directories[node], f"{CHAIN_PREFIX}-{self._node_token(node)}-")
         except (EnvironmentFailure, UsageError) as error:
-            self.say(f"teardown: {error}; `splitbrain heal` removes what is left on {self._hosts[node].host}")
+            self.warnings.add(
+                TEARDOWN, f"teardown: {error}; `splitbrain heal` removes what is left on {self._hosts[node].host}"
+            )
             return False
         return True
 

@@ -17,6 +17,7 @@ from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
+from splitbrain.harness.nodes.warnings import TEARDOWN
 from splitbrain.harness.systems.faults import SkipFault
 
 _ABANDONED_STOP_S = 10.0
@@ -102,4 +103,6 @@ async def stop_abandoned_faults(cluster: Cluster) -> None:
         with suppress(EnvironmentFailure):  # `stop` may work all the same
             await repair()
     for name, error in (await cluster.custom_faults.finish(_ABANDONED_STOP_S)).items():
-        environment.say(f"teardown: the custom fault {name} may still be active, so undo it yourself: {error}")
+        environment.warnings.add(
+            TEARDOWN, f"teardown: the custom fault {name} may still be active, so undo it yourself: {error}"
+        )

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
-from splitbrain.harness.cluster.ledger import DATA_REPLACED, EXITS, LOGS, RECOVERY
+from splitbrain.harness.cluster.ledger import DATA_REPLACED, DISK_ERROR, EXITS, LOGS, RECOVERY
 from splitbrain.harness.environments.base import Capability, DiskSetting, Node
 from splitbrain.harness.nemesis.fault import About, NodeFault
 from splitbrain.harness.nemesis.faults.process import Killed
@@ -87,10 +87,16 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
     setting: DiskSetting
     is_sudden: bool = False
     """Whether the power fails as the fault begins, and not as it ends. The nodes then stay down until it ends."""
+    others: tuple[Node, ...] = ()
+    """The remaining nodes, if all lose power. They may be down or belong to another fault, and are left that way."""
+
+    @property
+    def main_targets(self) -> tuple[Node, ...]:
+        return (*self.nodes, *self.others)
 
     def describe(self) -> str:
         kind = f"{self.kind} (writes)" if self.setting.write_error else self.kind
-        return f"{kind} disk of {', '.join(self.nodes)}"
+        return f"{kind} disk of {', '.join(self.main_targets)}"
 
     @property
     def waits_for_calls(self) -> bool:
@@ -102,28 +108,32 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
         async def break_disk(node: Node) -> None:
             if self.setting.causes_errors:
                 await cluster.ledger.excuse(node, (EXITS, LOGS), f"its disk was faulty ({self.kind})", until=_REPAIRED)
-            await cluster.environment.set_disk(node, self.setting)
             if self.kind == "corrupt":  # a node reads its disk only when it starts
                 await cluster.kill(node)
+            await cluster.environment.set_disk(node, self.setting)
+            if self.kind == "corrupt":
                 await cluster.start(node)
             elif self.is_sudden:
                 await cluster.environment.set_disk(node, DiskSetting())
 
-        were_running = await cluster.on_all(self.nodes, cluster.kill) if self.is_sudden else None
+        were_running = await self._cut_power(cluster) if self.is_sudden else None
         await cluster.on_all(self.nodes, break_disk)
         return were_running
 
     async def undo(self, cluster: Cluster) -> None:
         """Repair each disk, and start its node unless it is running.
 
-        A node with a volatile or corrupt disk is killed first, so this is when a power failure takes place.
+        A node with a volatile disk is killed first, so this is when a power failure takes place.
         """
 
         async def repair(node: Node) -> None:
             if self.setting.volatile:
                 await cluster.kill(node)  # unsynced writes are lost with the process
-            if self.kind == "corrupt":
+            elif self.kind == "corrupt":
                 await cluster.kill(node)  # it may be starting just now, and would exit after this
+            elif self.setting.causes_errors and (await cluster.observe_node(node)).get(DiskLayerState).is_installed:
+                # Many correct programs stop serving after a disk error, until an operator restarts them.
+                await cluster.kill(node, DISK_ERROR)
             await cluster.environment.set_disk(node, DiskSetting())
             if self.setting.causes_errors:
                 await self._end_excuse(cluster, node)
@@ -131,11 +141,30 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
 
         if self.setting.volatile and cluster.environment.has_processes and not self.is_sudden:
             await self._prepare_power_failure(cluster)
-            # Real nodes take time to kill, and one that was back early would recover its data from the others.
-            await cluster.on_all(self.nodes, cluster.kill)
-            if len(self.nodes) == len(cluster.environment.nodes):
+            await self._cut_power(cluster)
+            if len(self.main_targets) == len(cluster.environment.nodes):
                 await cluster.environment.sleep(_OUTAGE_S)
         await cluster.on_all(self.nodes, repair)
+
+    async def _cut_power(self, cluster: Cluster) -> Mapping[Node, bool]:
+        """Kill the nodes and return whether each was running. The `others` also lose their unsynced writes now."""
+
+        async def lose_writes(node: Node) -> None:
+            await cluster.environment.set_disk(node, self.setting)
+            await cluster.environment.set_disk(node, DiskSetting())
+
+        # Real nodes take time to kill, and one that was back early would recover its data from the others.
+        were_running = await cluster.on_all(self.nodes, cluster.kill)
+        # The files of a node that is leaving or damaged are being replaced, and the cluster cannot count on them.
+        intact = [
+            node
+            for node in cluster.environment.nodes
+            if not cluster.members.is_leaving(node) and node not in cluster.damaged.unrecovered_nodes
+        ]
+        if others := [node for node in intact if node in self.others]:
+            async with cluster.interrupt(others):
+                await cluster.on_all(others, lose_writes)
+        return were_running
 
     async def _end_excuse(self, cluster: Cluster, node: Node) -> None:
         """Expect the node to work again, unless it may have copied corrupted data."""
@@ -169,7 +198,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
         if self.is_sudden:
             killed = Killed(self.nodes).evidence(observed)
             losses = self._collect_damage(observed)
-            return {**killed, "lost": losses} if killed and len(losses) == len(self.nodes) else None
+            return {**killed, "lost": losses} if killed and losses.keys() >= {*self.nodes} else None
         counter = _COUNTERS[self.kind]
         counts = nonzero_counts(
             (node, observed.increase(node, lambda observation: getattr(observation.get(DiskCounts), counter)))
@@ -218,7 +247,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
     def _collect_damage(self, observed: Observations) -> dict[Node, Mapping[str, object]]:
         """Return the reports that the nodes' disk layers have made since the fault began."""
         reports = {}
-        for node in self.nodes:
+        for node in [node for node in self.main_targets if node in observed.now.nodes]:
             before, now = (state.nodes[node].get(DiskLayerState) for state in (observed.before, observed.now))
             if now.damage is not None and now.damage_id != before.damage_id:
                 reports[node] = now.damage
@@ -300,11 +329,24 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             setting = replace(setting, torn=False)
         # A fault on a disk that receives no writes could not be proved. A node at a point writes, but may not answer.
         candidates = view if self.at else self._exclude_idle_disks(view.only_with_leader)
+        hits_all = self._cuts_all_power(view)
+        if hits_all and view.named:
+            candidates = replace(candidates, named=view.up or view.named)
         nodes = choose_nodes(self.target, candidates, random)
         if self.kind in _STOPS_NODES and not view.named:
             # Writes also stop without a majority, so the last of these nodes to fail must still be part of one.
             nodes = _sample_at_most(max(1, len(view.running) - len(view.nodes) // 2), nodes, random)
-        return FaultyDisks(nodes, self.kind, setting, self.at is not None and self.kind in POWER_FAILURES)
+        is_sudden = self.at is not None and self.kind in POWER_FAILURES
+        others = tuple(node for node in view.nodes if hits_all and node not in nodes)
+        return FaultyDisks(nodes, self.kind, setting, is_sudden, others)
+
+    def _cuts_all_power(self, view: ClusterView) -> bool:
+        """Return whether all nodes are to lose power, even those that cannot be targeted.
+
+        A node's own file layer loses only what it writes during the fault, so such a node would have nothing to lose.
+        """
+        is_for_all = {*view.named} == {*view.nodes} if view.named else self.target == "all"
+        return is_for_all and self.kind in POWER_FAILURES and _has_layer(view.now)
 
     def _exclude_idle_disks(self, view: ClusterView) -> ClusterView:
         """Return the view without the nodes whose disk layer has seen none of the operations that the fault acts on.

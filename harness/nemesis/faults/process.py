@@ -15,7 +15,7 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import replace
 
-from splitbrain.harness.agent.measurements import PortUse
+from splitbrain.harness.agent.measurements import NO_ROLE, PortUse
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.environments.base import Capability, Node, NodeObservation, Shutdown
 from splitbrain.harness.errors import UsageError
@@ -25,6 +25,7 @@ from splitbrain.harness.nemesis.injection import Injection, Observations, build_
 from splitbrain.harness.nemesis.targets import TARGET_WEIGHTS, ClusterView, NoTargetError, choose_nodes
 from splitbrain.harness.nemesis.units import time_ms
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S
+from splitbrain.harness.nodes.warnings import SHUTDOWN
 from splitbrain.harness.safety.escape import short
 
 ROLE_PARAMETER: Mapping[str, str] = {"role": "router"}
@@ -43,7 +44,7 @@ class ProcessInjection(Injection, frozen=True, omit_defaults=True):
 
     async def kill(self, cluster: Cluster, node: Node) -> bool:
         """Kill the targeted processes of the node, and return whether they were running."""
-        return await (cluster.kill(node) if self.role is None else cluster.programs.kill_role(node, self.role))
+        return await cluster.kill(node, role=self.role or NO_ROLE)
 
     def narrow(self, observed: Observations) -> Observations:
         """Return the observations of only the targeted processes. Other roles must neither prove nor spoil a fault."""
@@ -131,7 +132,11 @@ class Stopped(Injection, frozen=True):
         return ", ".join(self.nodes)
 
     async def apply(self, cluster: Cluster) -> Mapping[Node, Shutdown]:
-        return await cluster.on_all(self.nodes, partial(cluster.stop, timeout_s=self.timeout_s))
+        outcomes = await cluster.on_all(self.nodes, partial(cluster.stop, timeout_s=self.timeout_s))
+        if any(outcome.was_killed for outcome in outcomes.values()):
+            advice = "if a node needs longer to exit, raise the limit, as in shutdown:timeout=30s"
+            cluster.environment.warnings.add(SHUTDOWN, advice)
+        return outcomes
 
     async def undo(self, cluster: Cluster) -> None:
         await Killed(self.nodes).undo(cluster)
@@ -176,8 +181,7 @@ class ShutdownFault(OutageFault, frozen=True, kw_only=True):
 
 class Paused(ProcessInjection, frozen=True):
     async def apply(self, cluster: Cluster) -> None:
-        pause = cluster.pause if self.role is None else partial(cluster.programs.pause_role, role=self.role)
-        await cluster.on_all(self.nodes, pause)
+        await cluster.on_all(self.nodes, partial(cluster.pause, role=self.role or NO_ROLE))
 
     async def undo(self, cluster: Cluster) -> None:
         await cluster.on_all(self.nodes, cluster.resume)

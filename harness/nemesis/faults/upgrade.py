@@ -18,7 +18,7 @@ class Upgraded(Injection, frozen=True):
         return ", ".join(self.nodes)
 
     async def apply(self, cluster: Cluster) -> Mapping[Node, str | None]:
-        versions = await cluster.on_all(self.nodes, cluster.programs.upgrade)
+        versions = await cluster.on_all(self.nodes, cluster.upgrade)
         if not any(versions.values()):  # only a schedule can ask for that
             raise NoTargetError(f"already upgraded: {', '.join(self.nodes)}")
         return versions

@@ -20,6 +20,7 @@ from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.definition.test import MAX_SEED, Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.replay.recurrence import confidence_interval
 from splitbrain.harness.run.launch import run_test
 from splitbrain.harness.run.node_files import remove_node_data
@@ -119,7 +120,7 @@ class FreshClusters:
         """
         for candidate, run in self.failed_runs.items():
             if candidate not in wanted:
-                remove_node_data(run.path, run.test.nodes, self._say_once)
+                remove_node_data(run.path, run.test.nodes, Warnings(self._say_once))
                 self.failed_runs[candidate] = run._replace(rank=(math.inf,))
 
     def _say_once(self, notice: str) -> None:

@@ -16,6 +16,7 @@ from splitbrain.harness.checks.judge import count_operations, judge
 from splitbrain.harness.checks.liveness import unhealthy_violation
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.clients.base import Blocking
+from splitbrain.harness.cluster.ledger import build_doubt
 from splitbrain.harness.definition.builder import node_names
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis import FAULTS
@@ -75,7 +76,7 @@ def test_a_linearizable_history_of_a_cluster_that_recovered_is_valid():
 
 
 def test_data_outside_the_disk_layer_makes_only_a_valid_run_inconclusive():
-    stray = structs.replace(SERVED, stray_data="n1 keeps data in /db")
+    stray = structs.replace(SERVED, excuses=[build_doubt("n1 keeps data in /db", untested=["nemesis"])])
     results = judge(a_test("kill"), stray, events(*WRITE, *KILL, *READ), 1)
     assert (results.verdict, "/db" in results.reason) == (Verdict.UNKNOWN, True)
     assert verdict(a_test("kill"), stray, *WRITE, *KILL, *STALE) == Verdict.INVALID
@@ -349,8 +350,17 @@ def test_reads_that_fail_are_a_standstill_only_if_they_began_to_with_a_fault(bef
     assert verdict(a_test("kill"), RunObservations(unserved=[1]), *WRITE, *steps) == expected
 
 
+def test_a_doubt_about_a_violation_keeps_its_counterexample_and_is_marked_as_used():
+    history = events(*WRITE, *STALE)
+    certain = judge(a_test(), SERVED, history, 1)
+    doubted = judge(a_test(), structs.replace(SERVED, excuses=[build_doubt("a layer", ["linearizable"])]), history, 1)
+    assert (certain.verdict, doubted.verdict) == (Verdict.INVALID, Verdict.UNKNOWN)
+    assert doubted.checks["linearizable"].violation == certain.checks["linearizable"].violation
+    assert [doubt.used_by for doubt in doubted.excuses] == [("linearizable",)]
+
+
 def test_a_violation_stays_one_although_somebody_else_has_killed_a_node():
-    observations = RunObservations(unserved=[1], interference="n1 was ended by SIGKILL")
+    observations = RunObservations(unserved=[1], excuses=[build_doubt("n1 was ended by SIGKILL", ["recovery"])])
     assert verdict(a_test(), observations, *WRITE, *READ) == Verdict.UNKNOWN
     assert verdict(a_test(), observations, *WRITE, *STALE) == Verdict.INVALID
 

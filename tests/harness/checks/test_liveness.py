@@ -66,12 +66,6 @@ def test_a_doubt_about_the_lasting_faults_does_not_excuse_the_final_phase(final_
     assert results.checks["recovery"].verdict == verdict
 
 
-@pytest.mark.parametrize("ending", [ProcessExit(7, 0), ProcessExit(7, 254), ProcessExit(7, 129, "SIGHUP")])
-def test_a_node_that_others_have_ended_is_not_blamed(ending):
-    results = judged([], exits=[Exit("n1", ending, 0, S)], unrecovered="n1 does not answer")
-    assert results.verdict == results.checks["exits"].verdict == "unknown"
-
-
 @pytest.mark.integration
 def test_a_crash_counts_although_the_node_was_restarted(monkeypatch):
     tick = Node.tick

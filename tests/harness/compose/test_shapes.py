@@ -163,12 +163,14 @@ def test_a_partition_separates_a_node_from_a_helper(tmp_path, section, verdict):
     assert results["faults"][0]["evidence"].get("helpers") == (None if section else {"proxy": ["a", "c"]})
 
 
-def write_watchful(directory, peer, reaction):
+def write_watchful(directory, peer, reaction, is_declared=True):
     """Write nodes that talk only to a store, and of which b reacts when it cannot reach `peer`."""
     front = server(variables={"PRIMARY": "store:7000"}, depends_on={"store": {"condition": "service_healthy"}})
     reaches = f"timeout 0.5 bash -c ': </dev/tcp/{peer}/7000' 2>/dev/null"
     line = f"python3 /store.py & until {reaches}; do sleep 0.1; done; while {reaches}; do sleep 0.1; done; {reaction}"
     watchful = front | {"command": ["bash", "-c", line], "init": True}
+    if not is_declared:
+        del watchful["depends_on"]
     services = {"a": front, "b": watchful, "c": front, "store": server(healthcheck=LISTENS)}
     write(directory, services, ["a", "b", "c"], {"node_exit_is_failure": True})
 
@@ -190,6 +192,40 @@ def test_a_helper_that_a_node_does_not_use_excuses_nothing(tmp_path):
     write(tmp_path, services | {"idle": job("sleep 1d")}, ["a", "b", "c"], {"node_exit_is_failure": True})
     results = play(tmp_path, "wait 1s", "start partition on b", "wait 3s", "stop partition")
     assert (results["checks"]["exits"]["verdict"], results["excuses"]) == ("invalid", [])
+
+
+SCRAPER = job("while sleep 0.2; do timeout 0.3 bash -c ': </dev/tcp/b/7000' || :; done 2>/dev/null")
+
+
+@pytest.mark.rotated
+@pytest.mark.parametrize(
+    ("is_declared", "reaction", "verdict"),
+    [(True, "kill -ABRT $$$$", "valid"), (False, "kill -ABRT $$$$", "invalid"), (False, "exit 1", "valid")],
+)
+def test_only_a_declared_helper_excuses_an_abort(tmp_path, is_declared, reaction, verdict):
+    write_watchful(tmp_path, "store", reaction, is_declared)
+    results = play(tmp_path, "wait 1s", "start partition on b", "wait 2s", "stop partition")
+    assert results["checks"]["exits"]["verdict"] == verdict
+    assert [excuse["used_by"] for excuse in results["excuses"]] == [["exits"] * (verdict == "valid")]
+
+
+@pytest.mark.rotated
+def test_the_packets_of_a_scraper_do_not_prove_a_partition(tmp_path):
+    write(tmp_path, {"a": server(), "b": server(), "c": server(), "metrics": SCRAPER}, ["a", "b", "c"])
+    (tmp_path / "steps.toml").write_text('steps = ["wait 1s", "start partition on b", "wait 1s", "stop partition"]')
+    results = judge(tmp_path, "--scenario", "steps.toml", "--time-limit", 1, "--concurrency", 1)
+    assert (list_objections(results), results["excuses"]) == ({"nemesis": "unknown"}, [])
+
+
+@pytest.mark.rotated
+def test_a_scraper_that_fails_with_its_node_does_not_excuse_it(tmp_path):
+    line = "while timeout 5 bash -c ': </dev/tcp/a/7000'; do sleep 0.1; done; exit 1"
+    scraper = job(line, depends_on={"a": {"condition": "service_healthy"}})
+    starts_once = server("mkdir /started", healthcheck=LISTENS)
+    write(tmp_path, {"a": starts_once, "metrics": scraper}, section={"jobs": []})
+    results = play(tmp_path, "wait 1s", "start kill on a", "wait 2s", "stop kill")
+    assert list_objections(results) == {"recovery": "invalid"}
+    assert "service metrics" in results["warnings"]
 
 
 @pytest.mark.rotated

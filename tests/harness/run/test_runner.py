@@ -240,7 +240,19 @@ def test_an_external_kill_in_the_closing_restart_is_not_blamed_on_the_cluster(ru
     test = definition(1, nemesis="restart", time_limit_s=3.0, interval_s=1.0, recovery_limit_s=3.0)
     results, _ = run_test(test, KilledInClosingRestart)
     assert results.verdict == Verdict.UNKNOWN
-    assert "recovery was not tested: n1 was ended by SIGKILL" in results.checks["recovery"].reason
+    assert "n1 was ended by SIGKILL" in results.checks["recovery"].reason
+
+
+@pytest.mark.parametrize("ending", [ProcessExit(7, 0), ProcessExit(7, 254), ProcessExit(7, 129, "SIGHUP")])
+def test_a_node_that_others_have_ended_is_not_blamed(run_test, ending):
+    class Ended(KilledInClosingRestart):
+        async def unexpected_exits(self, node):
+            return [ending] if self.is_out_of_memory else []
+
+    test = definition(1, nemesis="restart", time_limit_s=3.0, interval_s=1.0, recovery_limit_s=3.0)
+    results, _ = run_test(test, Ended)
+    assert results.verdict == results.checks["exits"].verdict == Verdict.UNKNOWN
+    assert [doubt.used_by for doubt in results.excuses] == [("recovery",)]
 
 
 class ForgetsKillOnRestart(SimEnvironment):
@@ -261,7 +273,7 @@ def test_the_closing_restart_does_not_hide_an_earlier_external_kill(run_test, mo
     monkeypatch.setattr(Raft, "node_exit_is_failure", False)
     test = definition(1, nemesis="restart", time_limit_s=3.0, interval_s=1.0, recovery_limit_s=3.0)
     results, _ = run_test(test, ForgetsKillOnRestart)
-    assert "recovery was not tested: n1 was ended by SIGKILL" in results.checks["recovery"].reason
+    assert "n1 was ended by SIGKILL" in results.checks["recovery"].reason
 
 
 class Formless(SimEnvironment):

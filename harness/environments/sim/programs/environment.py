@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.agent.crash_data import CrashData
 from splitbrain.harness.agent.data_files import list_data_paths
-from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessExit
+from splitbrain.harness.agent.measurements import Listener, PortUse, ProcessCounts, ProcessExit
 from splitbrain.harness.agent.stray_data import StrayData
 from splitbrain.harness.environments.base import (
     Capability,
@@ -50,9 +50,10 @@ from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.location import SHUTDOWN_TIMEOUT_S, NodeLocation, next_member_name
 from splitbrain.harness.nodes.runtime import Connection, Connections, Origin
 from splitbrain.harness.nodes.timeouts import read_timeouts
+from splitbrain.harness.nodes.warnings import EVIDENCE
 from splitbrain.harness.store import PRINTED_LINES
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.commands import Commands, defines_upgrade_command, format_commands
+from splitbrain.harness.systems.commands import defines_upgrade_command, format_commands
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
@@ -62,7 +63,6 @@ _SUBNET: Final = "192.0.2"
 _CLIENTS_ADDRESS: Final = f"{_SUBNET}.254"
 _SCRATCH_PREFIX = "splitbrain-sim-"
 _TRAFFIC_SAMPLE_S: Final = 0.25
-_UPGRADE_TIMEOUT_S = 30.0
 _SHUTDOWN_POLL_S = 0.01
 _NOT_SIMULATED: Final = "it is not simulated for programs; use --env local"
 
@@ -202,7 +202,7 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
                         shutil.copyfile(path, directory / name / path.name)
                 write_printed_lines(directory / name / PRINTED_LINES, node.host.output.lines)
             except OSError as error:
-                self.say(f"{name}: its logs could not be saved: {error}")
+                self.warnings.add(EVIDENCE, f"{name}: its logs could not be saved: {error}")
 
     def list_versions(self) -> Mapping[str, str]:
         return {"python": ", ".join(self._python_versions), **_find_library_versions(self._opened_files.paths)}
@@ -258,13 +258,10 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
     # -- processes
 
     async def start(self, node: Node) -> None:
-        await self._start(self._nodes[node])
-
-    async def _start(self, node: ProgramNode) -> Commands:
-        commands, variables = await self._describe(AdapterSide.read_commands, node.location, node.is_upgraded)
-        await self.crashes.record(node.location.name)
-        node.start(commands, variables)
-        return commands
+        target = self._nodes[node]
+        commands, variables = await self._describe(AdapterSide.read_commands, target.location, target.is_upgraded)
+        await self.crashes.record(node)
+        target.start(commands, variables)
 
     async def _inspect_node(self, name: Node) -> NodeState:
         node = self._nodes[name]
@@ -288,12 +285,11 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
             await self.sleep(_SHUTDOWN_POLL_S)
         return Shutdown(was_running, self._nodes[node].kill())
 
-    async def upgrade(self, node: Node) -> str | None:
-        if self._nodes[node].is_upgraded:
-            return None
-        await self.stop(node, _UPGRADE_TIMEOUT_S)
+    async def upgrade(self, node: Node) -> None:
         self._nodes[node].is_upgraded = True
-        return format_commands(await self._start(self._nodes[node]))
+
+    def describe_version(self, node: Node) -> str:
+        return format_commands(self._nodes[node].commands)
 
     def roles(self) -> Collection[str]:
         return list(dict.fromkeys(role for node in self._nodes.values() for role in node.roles))
@@ -320,7 +316,6 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
 
     async def clear(self, node: Node) -> int:
         target = self._nodes[node]
-        target.kill()
         with _as_failure(node), target.host.disk.maintenance():
             return target.data_files.clear()
 
@@ -342,7 +337,6 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
 
     async def damage_file(self, node: Node, kind: str, pattern: str, seed: int) -> str | None:
         target = self._nodes[node]
-        target.kill()
         with _as_failure(node), target.host.disk.maintenance():
             return target.data_files.damage(kind, pattern, seed, list_data_paths(self._system.logs))
 
@@ -409,6 +403,9 @@ class ProgramEnvironment(SimulatedEnvironment, Programs):
 
     async def unexpected_exits(self, node: Node) -> Sequence[ProcessExit]:
         return self._nodes[node].exits
+
+    async def count_processes(self, node: Node) -> Mapping[str, ProcessCounts]:
+        return dict(self._nodes[node].counts)
 
     async def count_printed_bytes(self, node: Node) -> int:
         return self._nodes[node].host.output.size

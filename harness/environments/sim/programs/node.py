@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import shlex
 import signal
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 
 from splitbrain.harness.agent.data_files import DataFiles, list_data_paths
-from splitbrain.harness.agent.measurements import NO_ROLE, ProcessExit, Slowdown
+from splitbrain.harness.agent.measurements import NO_ROLE, ProcessCounts, ProcessExit, Slowdown
 from splitbrain.harness.agent.panics import MAX_OUTPUT_BYTES, add_output
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.environments.base import DiskSetting, NodeObservation
@@ -36,7 +37,8 @@ class ProgramNode:
         self.location = location
         self.data_files = DataFiles(host.directory)
         self.programs: dict[str, Program] = {}
-        self.roles: Sequence[str] = ()
+        self.commands: Commands = {}
+        self.counts = defaultdict[str, ProcessCounts](ProcessCounts)
         self.is_upgraded = False
         self.exits: list[ProcessExit] = []
         self._index = index
@@ -44,6 +46,10 @@ class ProgramNode:
         self._loop = host.simulation.loop
         self._recorder = host.simulation.recorder
         self._is_stopping = False
+
+    @property
+    def roles(self) -> Sequence[str]:
+        return [role for role in self.commands if role != NO_ROLE]
 
     # -- setup
 
@@ -64,7 +70,7 @@ class ProgramNode:
             program.wait_for_real_exit(timeout_s)
         self._loop.after(int(timeout_s * 1e9), ended.offer, None)
         status = await ended
-        self.kill()
+        self._end_programs(NO_ROLE)
         if status != 0:
             too_slow = f"did not finish within {timeout_s:g} s ({describe_setting('startup_timeout')})"
             outcome = too_slow if status is None else describe_status(status)
@@ -93,7 +99,7 @@ class ProgramNode:
 
     def start(self, commands: Commands, variables: Mapping[str, str]) -> None:
         """Start the programs that are not running."""
-        self.roles = [role for role in commands if role != NO_ROLE]
+        self.commands = commands
         self._is_stopping = False
         for role, command in commands.items():
             if role not in self.programs:
@@ -104,6 +110,7 @@ class ProgramNode:
                     self.host, launch, partial(self._record_exit, role, self.host.output.size)
                 )
                 self._recorder.note_start(self.host.name, role)
+                self.counts[role] = self.counts[role].add(starts=1)
 
     def _record_exit(self, role: str, start: int, program: Program, status: int) -> None:
         """`start` is the size of the log when the program was started."""
@@ -126,6 +133,15 @@ class ProgramNode:
 
     def kill(self, role: str = NO_ROLE) -> bool:
         """Kill the programs of a role, or all. Return whether any was running."""
+        self._count_stops(role)
+        return self._end_programs(role)
+
+    def _count_stops(self, role: str) -> None:
+        if not self._is_stopping:  # else they were counted when they got SIGTERM
+            for name in self._select(role):
+                self.counts[name] = self.counts[name].add(stops=1)
+
+    def _end_programs(self, role: str) -> bool:
         selected = self._select(role)
         for name, program in selected.items():
             del self.programs[name]
@@ -136,6 +152,7 @@ class ProgramNode:
 
     def terminate(self) -> None:
         """Send SIGTERM to all programs."""
+        self._count_stops(NO_ROLE)
         self._is_stopping = True
         self.resume()
         for program in self.programs.values():
@@ -175,10 +192,7 @@ class ProgramNode:
         A volatile disk loses power when it stops being volatile. The adapter's `logs` are spared.
         """
         disk = self.host.disk
-        if not (disk.setting.volatile and setting.volatile):
-            if disk.setting.volatile or disk.setting.causes_errors:
-                self.kill()  # after a disk error, many correct programs stop serving until they are restarted
-            if disk.setting.volatile:
-                disk.lose_power(list_data_paths(logs))
-                self._recorder.note_power_failure(self.host.name)
+        if disk.setting.volatile and not setting.volatile:
+            disk.lose_power(list_data_paths(logs))
+            self._recorder.note_power_failure(self.host.name)
         disk.set(setting)

@@ -16,7 +16,7 @@ from random import Random
 
 import msgspec
 
-from splitbrain.harness.agent.measurements import DiskCounts, ProcessExit, Slowdown
+from splitbrain.harness.agent.measurements import NO_ROLE, DiskCounts, ProcessCounts, ProcessExit, Slowdown
 from splitbrain.harness.environments.base import Capability, ClockSetting, DiskSetting, Node, NodeObservation, Shutdown
 from splitbrain.harness.environments.sim.base import SimulatedEnvironment
 from splitbrain.harness.environments.sim.loop import Loop, SimFuture, SimRuntime, Timeout
@@ -243,6 +243,10 @@ class SimEnvironment(SimulatedEnvironment):
 
     async def unexpected_exits(self, node: Node) -> list[ProcessExit]:
         return self.servers[node].unexpected_exits
+
+    async def count_processes(self, node: Node) -> dict[str, ProcessCounts]:
+        server = self.servers[node]
+        return {NO_ROLE: ProcessCounts(server.boot, server.stop_count)}
 
     async def last_log_line(self, node: Node) -> str | None:
         return self.servers[node].error

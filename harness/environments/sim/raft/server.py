@@ -71,6 +71,7 @@ class SimServer:
         self.stopped_share = 0.0
         """For which share of the time a slow server is stopped; 0 until it was stopped for the first time."""
         self.boot = 0
+        self.stop_count = 0
         self._config = config
         self._loop = loop
         self._network = network
@@ -145,6 +146,7 @@ class SimServer:
         """Shut down in an orderly way: pending requests are answered."""
         if self._node is None:
             return
+        self.stop_count += 1
         self._feed_input(self._node.stop)
         self._poll(self.boot)
         if self._node is not None:
@@ -153,6 +155,8 @@ class SimServer:
 
     def kill(self) -> None:
         """Crash. Written data stays, and clients that wait for a reply lose their connections."""
+        if self.is_running:
+            self.stop_count += 1
         self._exit()
         self.disk.process_killed()
 
@@ -173,8 +177,7 @@ class SimServer:
         self.disk.lose_power()
 
     def replace(self, config: NodeConfig) -> None:
-        """Crash, lose all data, and become a new member. Call `connect_peers` on all servers afterwards."""
-        self.kill()
+        """While down, lose all data and become a new member. Call `connect_peers` on all servers afterwards."""
         self.disk.wipe()
         self.replay_buffer.clear()
         self._config = config

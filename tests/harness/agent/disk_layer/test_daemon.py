@@ -239,7 +239,7 @@ def test_dropped_pages_can_be_read_until_the_disk_is_repaired(layer, open_file, 
         os.fsync(descriptor)
     layer.set_faults()
     if is_repaired:
-        layer.call("keep_failed_writes", spared=spared)
+        layer.call("evict_dropped_pages", spared=spared)
     assert (layer.path / "a").read_bytes() == visible
     os.fsync(open_file())
     layer.cut()

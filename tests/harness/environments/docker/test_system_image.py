@@ -121,6 +121,7 @@ def test_a_layer_reaches_a_static_program_and_only_the_agent_gets_capabilities(s
                 await environment.set_clock("n1", ClockSetting(offset_ms=-5000))
             else:
                 await environment.set_disk("n1", DiskSetting(volatile=True))
+                await environment.kill("n1")
                 await environment.set_disk("n1", DiskSetting())
             assert await environment.kill("n1") == (layer == "clock")
             await environment.start("n1")

@@ -189,6 +189,9 @@ class RecordingEnvironment:
     async def count_printed_bytes(self, node):
         return 0
 
+    async def count_processes(self, node):
+        return {}
+
     def __getattr__(self, verb):
         async def do(*arguments):
             self.done.append((verb, *arguments))
@@ -243,8 +246,10 @@ def test_a_fault_does_something_to_just_its_nodes(fault, kind):
         "clock": "set_clock",
         "memory": "consume_memory",
     }
-    (done, *arguments), *rest = done_by(injected.apply)
-    assert rest == ([(verb, *injected.nodes) for verb in ("kill", "start")] if kind == "corrupt" else [])
+    actions = done_by(injected.apply)
+    if kind == "corrupt":
+        assert [actions.pop(0), actions.pop()] == [("kill", *injected.nodes), ("start", *injected.nodes)]
+    ((done, *arguments),) = actions
     assert done == ("throttle" if kind == "quota" else {**verbs, "disk": "set_disk"}.get(fault.name, fault.name))
     assert not {ClockSetting(), DiskSetting(), Traffic(), 0} & set(map(_hashable, arguments))
     hit = arguments[0] if isinstance(arguments[0], Mapping | tuple) else [arguments[0]]

@@ -38,6 +38,7 @@ def lose_power(directory, source, after_s=0.5, startup_s=0, **setting):
     async def steer(environment):
         await environment.sleep(after_s)
         await environment.set_disk("n1", DiskSetting(volatile=True, **setting))
+        await environment.kill("n1")
         await environment.set_disk("n1", DiskSetting())
         await environment.start("n1")
         await environment.sleep(0.1)
@@ -108,6 +109,7 @@ time.sleep(1000)
         for sync_error in (True, False):
             await environment.set_disk("n1", DiskSetting(sync_error=sync_error, volatile=True, posix=True))
             await environment.sleep(1)
+        await environment.kill("n1")
         await environment.set_disk("n1", DiskSetting())
         await environment.start("n1")
         await environment.sleep(0.1)

@@ -1,0 +1,43 @@
+"""Apply the ledger's doubts about a whole run. Nothing else may take back a verdict that a check has given.
+
+A check itself consults the excuses for one node or one period, since only it knows where and when it has failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.cluster.ledger import RUN_ENDS, Excuse, use_excuse
+
+
+def apply_doubts(checks: Mapping[str, Check], excuses: Sequence[Excuse]) -> dict[str, Check]:
+    """Return the checks, of which those in doubt are unknown. A failed one keeps its counterexample."""
+    doubts = [excuse for excuse in excuses if excuse.until == RUN_ENDS]
+    return {name: _apply(name, check, doubts) for name, check in checks.items()}
+
+
+def _apply(name: str, check: Check, doubts: Sequence[Excuse]) -> Check:
+    if check.verdict is Verdict.INVALID:
+        doubt = use_excuse(doubts, name)
+        if doubt is None:
+            return check
+        reason = f"{doubt.reason}; so this is not held against the system: {check.reason}"
+        return replace(check, verdict=Verdict.UNKNOWN, reason=reason)
+
+    # The latest doubt is the most basic one, since the teardown finds out whether the layers have worked at all.
+    for doubt in reversed(doubts):
+        if name in (doubt.untested or ()):
+            return Check(Verdict.UNKNOWN, f"inconclusive: {doubt.reason}")
+    for doubt in doubts:
+        if check.verdict is Verdict.UNKNOWN and name in doubt.checks and doubt.reason not in check.reason:
+            return replace(check, reason=f"{check.reason}; {doubt.reason}")
+    return check
+
+
+def is_untested(name: str, excuses: Sequence[Excuse]) -> bool:
+    """Return whether a doubt keeps the check with this name from being valid."""
+    return any(name in (excuse.untested or ()) for excuse in excuses)

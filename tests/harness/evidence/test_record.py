@@ -1,0 +1,95 @@
+"""Every stop and start of a node is in the ledger, and what follows from that: watched restarts and power failures."""
+
+import pytest
+
+from splitbrain.harness.nemesis.faults.process import Restarted
+from support.flawed_runs import find_request, list_objections
+from support.layers import require_layers
+
+pytestmark = pytest.mark.integration
+
+slow = pytest.mark.slow
+
+
+@pytest.mark.parametrize("starter", ["environment", pytest.param("cluster", marks=slow)])
+def test_a_restart_behind_the_back_of_the_cluster_is_not_valid(run, monkeypatch, starter):
+    async def restart_secretly(injection, cluster):
+        were_running = await cluster.on_all(injection.nodes, cluster.environment.kill)
+        await cluster.on_all(injection.nodes, (cluster if starter == "cluster" else cluster.environment).start)
+        return were_running
+
+    monkeypatch.setattr(Restarted, "apply", restart_secretly)
+    results = run("Plain", ["wait 1s", "start restart on n1", "stop restart"])
+    assert list_objections(results) == {"nemesis": "unknown"}
+    assert [doubt["untested"] for doubt in results["excuses"]] == [["nemesis"]]
+
+
+@slow
+@pytest.mark.parametrize(
+    ("adapter", "fault", "cause", "role"),
+    [("Plain", "disk:fail", "disk error", None), ("WithRoles", "kill:role=server", "killed", "server")],
+)
+def test_a_node_is_watched_after_any_restart_even_if_it_starts_slowly(run, adapter, fault, cause, role):
+    results = run(adapter, ["wait 1s", f"start {fault} on n3", "wait 500ms"], tuning="flaw=fades")
+    assert list_objections(results) == {"recovery": "invalid"}
+    assert [(down["cause"], down.get("role")) for down in results["downtime"]] == [(cause, role)]
+
+
+@slow
+@pytest.mark.parametrize("linger", ["0", "1s"])
+@pytest.mark.parametrize(("status", "objections"), [(1, {}), (139, {"exits": "invalid"})])
+def test_a_member_may_exit_but_not_crash_once_its_removal_is_requested(run, linger, status, objections):
+    steps = ["wait 1s", f"start membership:remove:linger={linger} on n1", "wait 2s", "stop membership"]
+    results = run("Leaving", steps, tuning=f"status={status}")
+    assert list_objections(results) == objections
+    assert any(excuse["used_by"] for excuse in results["excuses"]) == (not objections)
+
+
+# -- power failures
+
+POWER_FAILURES = {
+    "killed": ["start kill on n3", "start disk:lose:all", "wait 500ms", "stop disk", "stop kill"],
+    "named": ["start shutdown on n3", "start disk:lose on all", "wait 500ms", "stop disk", "stop shutdown"],
+    "paused": ["start pause on n3", "start disk:lose:all", "wait 500ms", "stop disk", "stop pause"],
+    "back": ["start kill on n3", "start disk:lose:all", "stop kill", "wait 500ms", "stop disk"],
+    "role": ["start kill:role=idle on n3", "start disk:lose:all", "wait 500ms", "stop disk", "stop kill"],
+}
+
+
+def assert_power_fails_at_the_primary(run, state):
+    adapter = "WithRoles" if state == "role" else "Plain"
+    steps = ["wait 1s", *POWER_FAILURES[state]]
+    results = run(adapter, steps, tuning="flaw=unsynced", workload="set", recovery_timeout=10)
+    # `nemesis` is valid, so the other fault has lasted as long as it should.
+    assert list_objections(results) == {"linearizable": "invalid"}
+    assert results["faults"][1]["evidence"]["lost"]["n3"]["bytes"] > 0
+
+
+@pytest.mark.parametrize("state", [pytest.param(state, marks=[slow] * (state != "killed")) for state in POWER_FAILURES])
+def test_all_power_fails_even_at_a_node_that_another_fault_holds(run, state):
+    assert_power_fails_at_the_primary(run, state)
+
+
+@slow
+@pytest.mark.rotated
+@pytest.mark.parametrize("state", ["killed", "paused", "role"])
+def test_all_power_fails_on_real_nodes(run_locally, state):
+    require_layers("disk")
+    assert_power_fails_at_the_primary(run_locally, state)
+
+
+# -- first starts
+
+
+@slow
+@pytest.mark.rotated
+@pytest.mark.parametrize("adapter", ["Plain", "Reporting"])
+def test_a_late_exit_in_a_later_cluster_is_noticed(run_locally, adapter):
+    require_layers("disk")
+    results = run_locally(adapter, nemesis="explore:points-first-start", tuning="flaw=fades-later", nodes=1)
+    assert results["checks"]["recovery"]["verdict"] == "invalid", results["reason"]
+    assert results["last_point"]
+
+    (control,) = results["earlier_clusters"]
+    power_failures = [row for row in (*control["faults"], *results["faults"]) if row["fault"] == "disk"]
+    assert find_request(results, "fault", "disk")["count"] == len(power_failures) > 0
