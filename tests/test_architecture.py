@@ -9,7 +9,7 @@ import ast
 import re
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from pathlib import Path
 
@@ -248,18 +248,6 @@ def test_checks_name_no_fault():
     assert [name for name in imports_of("checks") if name.startswith("nemesis.faults")] == []
 
 
-def test_faults_stop_and_start_nodes_through_the_cluster_so_that_it_records_their_downtime():
-    primitives = tuple(f"environment.{name}" for name in ("start", "stop", "kill", "pause", "resume"))
-    paths = [*(ROOT / "harness/nemesis").rglob("*.py"), *(ROOT / "harness/cluster").glob("*.py")]
-    users = {
-        name_of(path)
-        for path in paths
-        for node in nodes_of(path)
-        if isinstance(node, ast.Attribute) and ast.unparse(node).endswith(primitives)
-    }
-    assert users == {"harness/cluster/nodes.py"}
-
-
 def read_layers() -> list[str]:
     """Return the folders and loose modules of the harness, in the order in which the manual's picture has them."""
     lines = (ROOT / "docs" / "architecture.md").read_text().splitlines()
@@ -290,7 +278,7 @@ def list_public_members(cls: type) -> set[str]:
 def test_the_shared_classes_grow_only_by_decision():
     """Before you raise a count, consider a function, or a small protocol that only some classes implement."""
     counts = {cls: len(list_public_members(cls)) for cls in (System, Environment, Fault)}
-    assert counts == {System: 78, Environment: 78, Fault: 40}
+    assert counts == {System: 78, Environment: 79, Fault: 40}
 
 
 def test_shrinking_knows_nothing_of_the_command_line():
@@ -350,6 +338,112 @@ def test_the_command_line_imports_no_heavy_package_before_it_needs_one():
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
     loaded = set(done.stdout.split())
     assert not loaded & {"numpy", "docker", "requests", "paramiko", "uvloop", "pytest"}
+
+
+# -- the record of a run -----------------------------------------------------------------------------------------------
+
+HARNESS = ROOT / "harness"
+RUN_FOLDERS = (
+    *("run", "vm", "checks", "explore", "nemesis", "cluster", "compose", "environments", "systems"),
+    *("workloads", "generator", "clients", "nodes"),
+)
+"""The folders whose code a run executes."""
+
+PROCESS_ACTIONS = r"(start|stop|kill|kill_role|pause|pause_role|resume|upgrade)"
+
+
+def find_functions(folders: Iterable[str], matches: Callable[[ast.AST], object]) -> set[str]:
+    """Return the functions with a matching node, such as `run/launch.py:run_here`."""
+    found = set()
+    for path in (path for folder in folders for path in (HARNESS / folder).rglob("*.py")):
+        definitions = [node for node in nodes_of(path) if isinstance(node, Function)]
+        for match in filter(matches, nodes_of(path)):
+            enclosing = (node.name for node in definitions if node.lineno <= match.lineno <= node.end_lineno)
+            found.add(f"{path.relative_to(HARNESS)}:{next(enclosing, '')}")
+    return found
+
+
+def find_files(folders: Iterable[str], matches: Callable[[ast.AST], object]) -> set[str]:
+    return {place.partition(":")[0] for place in find_functions(folders, matches)}
+
+
+def is_action_of(owner: str) -> Callable[[ast.AST], object]:
+    """Return a test for the use of a method that stops or starts processes, on an object that matches the pattern."""
+    return lambda node: (
+        isinstance(node, ast.Attribute)
+        and re.fullmatch(PROCESS_ACTIONS, node.attr)
+        and re.fullmatch(owner, ast.unparse(node.value))
+    )
+
+
+def is_call_of(node: ast.AST, *names: str) -> bool:
+    return isinstance(node, ast.Call) and getattr(node.func, "attr", getattr(node.func, "id", None)) in names
+
+
+def replaces(*fields: str) -> Callable[[ast.AST], object]:
+    return lambda node: is_call_of(node, "replace") and any(keyword.arg in fields for keyword in node.keywords)
+
+
+def test_only_the_cluster_stops_and_starts_nodes():
+    assert find_files(["."], is_action_of(r".*(environment|programs|machines|deployment)")) == {"cluster/nodes.py"}
+
+
+def test_an_environment_stops_and_starts_a_node_only_when_asked_for_just_that():
+    """So `set_disk`, for example, must not kill. `LiveNodes.find_unrecorded` checks the same in every run."""
+    places = find_functions(
+        ["environments", "compose"], is_action_of(r"self|super\(\)|target|self\._?(nodes|servers)\[.*")
+    )
+    others = {place for place in places if not re.fullmatch(rf".*:({PROCESS_ACTIONS}|setup|_start_first_time)", place)}
+    assert others == {
+        "compose/environment.py:_start_until_nodes_run",  # a part of the setup
+        # These simulate what a process or its machine does.
+        *("environments/sim/loop.py:step", "environments/sim/programs/node.py:terminate"),
+        *("environments/sim/programs/process.py:_apply_output", "environments/sim/programs/process.py:_finish_step"),
+        *("environments/sim/raft/server.py:_fail", "environments/sim/raft/server.py:lose_power"),
+    }
+
+
+def test_a_run_prints_only_progress_without_storing_it():
+    """Before you add a place here, ask whether the reader of a campaign needs to know. If so, use `Warnings`."""
+    places = find_functions(RUN_FOLDERS, lambda node: is_call_of(node, "say", "_say", "print", "warn"))
+    assert places == {
+        # Warnings, and the failure to store them.
+        *("nodes/warnings.py:add", "compose/project.py:_show", "run/runner.py:save_results"),
+        # How the test is set up.
+        *("run/launch.py:run_here", "vm/host.py:run", "vm/host.py:_execute", "compose/environment.py:_announce"),
+        *("environments/docker/environment.py:_create_with_published_ports", "environments/ssh/login.py:new_client"),
+        # Progress.
+        *("run/launch.py:_run_again", "environments/real/tasks.py:report_progress"),
+        *("compose/environment.py:continue_startup", "compose/environment.py:restart_exited"),
+        *("environments/docker/base_image.py:_bootstrap", "environments/docker/node_image.py:ensure_node_image"),
+        *("vm/host.py:_follow", "vm/image.py:_build", "vm/tools.py:_unpack"),
+        # The removal of what other runs have left.
+        *("environments/docker/environment.py:_remove_abandoned", "environments/docker/environment.py:reclaim"),
+        *("environments/docker/attach.py:_restore_containers", "environments/ssh/environment.py:_reclaim_machine"),
+        "environments/temporary.py:remove_abandoned",
+        # The output of the user's own code.
+        *("environments/sim/programs/environment.py:_handle_line", "vm/host.py:_run_guest"),
+        "environments/sim/programs/virtual_kernel/program.py:run",
+    }
+
+
+def test_only_one_class_words_a_warning_and_only_one_function_puts_it_in_the_results():
+    def is_warning(node):
+        return isinstance(node, ast.Constant) and str(node.value).lower().startswith("warning:")
+
+    assert find_files([*RUN_FOLDERS, "definition"], is_warning) == {"nodes/warnings.py"}
+    assert find_functions(RUN_FOLDERS, replaces("warnings")) == {"checks/judge.py:add_warnings"}
+
+
+def test_only_a_doubt_in_the_ledger_takes_back_a_verdict():
+    after_checkers = {*RUN_FOLDERS} - {"workloads"}  # a workload's `check` is what gives a history its verdict
+    assert find_functions(after_checkers, replaces("verdict", "checks")) == {
+        "checks/doubts.py:_apply",
+        "checks/judge.py:add_doubts",
+    }
+    judging = find_files(RUN_FOLDERS, lambda node: is_call_of(node, "Check", "Results"))
+    assert {file.partition("/")[0] for file in judging} == {"checks"}
+    assert find_files(["."], lambda node: is_call_of(node, "Excuse", "Downtime")) == {"cluster/ledger.py"}
 
 
 # -- purity ------------------------------------------------------------------------------------------------------------
