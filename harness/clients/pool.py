@@ -38,6 +38,8 @@ class ClientPool:
         """How a process failed, if that is why the latest unsuccessful operation was so."""
         self.status_problems: dict[Node, str] = {}
         """What was wrong with the latest `status` of each node, if anything."""
+        self.unasked: set[Node] = set()
+        """The nodes whose latest `status` was not even asked for, because no process became ready."""
         self._get_startup_timeout_s = get_startup_timeout_s
         self._first_start_s: float | None = None
         self._processes: set[ClientProcess] = set()
@@ -54,11 +56,16 @@ class ClientPool:
         """Return the client's reply to `status`; None if there is none."""
         client = self.open_client(environment, node, timeout_s)
         last_failure = self.last_failure
+        was_asked = False
         try:
             await client.open(is_node_up=False)
+            was_asked = True
+            self.unasked.discard(node)
             status = await client.call("status")
         except (Definite, Indefinite) as error:
             self.status_problems[node] = f"failed: {error}"
+            if not was_asked:
+                self.unasked.add(node)
             return None
         else:
             self.status_problems.pop(node, None)

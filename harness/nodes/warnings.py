@@ -1,4 +1,4 @@
-"""The warnings of a run. Nobody reads what the runs of a campaign print, so each that is shown is also stored."""
+"""The warnings of a run. A campaign does not show what its runs print, so every warning is also stored."""
 
 from __future__ import annotations
 

@@ -91,6 +91,7 @@ class FinalReads:
         healed_index = len(self._recorder)
         for attempt in count(1):
             problem = await cluster.wait_healthy(max(end_ns - self._now_ns(), 0) / 1e9)
+            status_doubt = await self._find_status_doubt() if problem else None
             if problem is None:
                 still_down = [node for node in exited if not await cluster.environment.is_running(node)]
                 if still_down:
@@ -113,7 +114,20 @@ class FinalReads:
         self._record_summary(healed_index)
         if self._has_failed or self._observations.lag:
             await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
-            cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), began_ns)
+            cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle() or status_doubt, began_ns)
+
+    async def _find_status_doubt(self) -> str | None:
+        """Return why the cluster may only seem unhealthy: all nodes run, but no client could be started to ask one."""
+        cluster = self._cluster
+        pool = cluster.system.client_process_pool
+        required = cluster.list_required()
+        unasked = [node for node in required if pool is not None and node in pool.unasked]
+        if not unasked:
+            return None
+        running = await cluster.on_all(required, cluster.environment.is_running)
+        if not all(running.values()):
+            return None
+        return f"no client process became ready to ask {unasked[0]} for its `status`; see {unasked[0]}/client.log"
 
     def _can_supervise(self, exited: Sequence[Node], since_ns: int) -> bool:
         """Return whether the nodes may have exited only because an audit takes long: as expected, and after serving."""

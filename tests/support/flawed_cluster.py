@@ -119,6 +119,8 @@ class Server:
     def execute(self, f, *arguments):
         if f == "leave":
             os._exit(arguments[0])
+        if f == "status":
+            return {"leads": True, "leader": "n1"}  # only for a cluster of one node
         if f == "ready":
             return self.flaw != "stuck"
         if self.flaw in ("aborts", "exits", "exits-once"):
@@ -134,20 +136,30 @@ class Server:
             return apply(self.objects, f, *arguments)
 
 
-def run_client(timeout_s):
-    """Speak the protocol of client processes. With a long timeout, the process hangs whenever its node does."""
+def run_client(timeout_s, marker=None):
+    """Speak the protocol of client processes. With a long timeout, the process hangs whenever its node does.
+
+    Given a `marker` file, it offers `status`. Once a node has refused an operation, it exits and never starts again.
+    """
+    if marker and Path(marker).exists():
+        return
     address = os.environ["SPLITBRAIN_ADDRESS"], int(os.environ["SPLITBRAIN_PORT"])
-    print(json.dumps({"type": "ready", "operations": ["read", "write"]}), flush=True)
+    operations = ["read", "write", "status"] if marker else ["read", "write"]
+    print(json.dumps({"type": "ready", "operations": operations}), flush=True)
     for request in map(json.loads, sys.stdin):
         try:
             reply = {"type": "ok", "value": ask(address, request["f"], *request["args"], timeout_s=float(timeout_s))}
         except (OSError, ValueError) as error:
             reply = {"type": "info", "error": str(error)}
+            if marker and request["f"] != "status":
+                Path(marker).touch()
+        if marker and Path(marker).exists():
+            return
         print(json.dumps({"id": request["id"], **reply}), flush=True)
 
 
 if __name__ == "__main__":
-    sys.exit(run_client(sys.argv[2]) if sys.argv[1] == "client" else Server(*sys.argv[1:]).serve())
+    sys.exit(run_client(*sys.argv[2:]) if sys.argv[1] == "client" else Server(*sys.argv[1:]).serve())
 
 from splitbrain import NodeStatus, System  # noqa: E402 - the nodes do not need it
 

@@ -34,7 +34,7 @@ class Operation:
     sequence: int | None = None
     time: float = 0.0
     dropped: dict[int, Rollback | None] = field(default_factory=dict)
-    """The pages of a write that a failed sync has dropped. Each shares the fate of the batch that wrote it again."""
+    """The pages of a write that a failed sync has dropped. Each survives only with a batch that wrote it again."""
 
     def get_rollback(self, page: int) -> Rollback | None:
         """Return what decides whether a page of this write survives, or None if it cannot."""

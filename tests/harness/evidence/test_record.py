@@ -1,9 +1,11 @@
 """Every stop and start of a node is in the ledger, and what follows from that: watched restarts and power failures."""
 
+import sys
+
 import pytest
 
 from splitbrain.harness.nemesis.faults.process import Restarted
-from support.flawed_runs import find_request, list_objections
+from support.flawed_runs import ADAPTERS, find_request, list_objections
 from support.layers import require_layers
 
 pytestmark = pytest.mark.integration
@@ -93,3 +95,16 @@ def test_a_late_exit_in_a_later_cluster_is_noticed(run_locally, adapter):
     (control,) = results["earlier_clusters"]
     power_failures = [row for row in (*control["faults"], *results["faults"]) if row["fault"] == "disk"]
     assert find_request(results, "fault", "disk")["count"] == len(power_failures) > 0
+
+
+# -- clients
+
+
+@slow
+@pytest.mark.parametrize(("flaw", "verdict"), [("none", "unknown"), ("dead", "invalid")])
+def test_a_running_node_is_not_blamed_for_a_client_that_no_longer_starts(run_locally, tmp_path, flaw, verdict):
+    client = f"{sys.executable} {ADAPTERS} client 0.9 {tmp_path}/marker"
+    steps = ["wait 1s", "start kill on n1", "wait 1s", "stop kill"]
+    results = run_locally("Plain", steps, nodes=1, client=client, tuning=f"flaw={flaw}")
+    assert results["checks"]["recovery"]["verdict"] == verdict
+    assert [doubt["used_by"] for doubt in results["excuses"]] == [["recovery"]] * (verdict == "unknown")
