@@ -16,7 +16,7 @@ from splitbrain.harness.cluster.exits import quote_exit
 from splitbrain.harness.cluster.ledger import DELIBERATE_SIGNALS, EXITS, LOGS, REMOVED
 from splitbrain.harness.cluster.nodes import LiveNodes
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.runtime import Connections
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
@@ -147,8 +147,7 @@ class Members:
             first = environment.nodes[self._attempts % len(environment.nodes)]
             members = dict(environment.member(node) for node in nodes)
             connections = environment.admin_connections
-            change = self._system.change_members
-            if not await connections.call_adapter(change, connections, first, members, _CHANGE_TIMEOUT_S):
+            if not await connections.call_adapter(_call_change_members, self._system, connections, first, members):
                 return False
 
             for node in staying:
@@ -334,6 +333,16 @@ class SingleMembers(Members):
 
 
 # -- code that runs where the adapter does. Simulated runs of the built-in Raft need neither threads nor asyncio.
+
+
+async def _call_change_members(system: System, connections: Connections, first: Node, members: dict[str, str]) -> bool:
+    """Call `change_members`. Its exceptions become an `EnvironmentFailure`, after which the change is tried again."""
+    try:
+        return await system.change_members(connections, first, members, _CHANGE_TIMEOUT_S)
+    except (UsageError, EnvironmentFailure):
+        raise
+    except Exception as error:
+        raise EnvironmentFailure(f"`change_members` raised {_describe_error(error, system)}") from error
 
 
 async def _call_transfer(system: System, connections: Connections, member: str) -> str | None:

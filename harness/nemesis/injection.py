@@ -80,6 +80,11 @@ class Injection(msgspec.Struct, frozen=True, metaclass=AbstractStruct):
         return self.nodes
 
     @property
+    def own_nodes(self) -> tuple[Node, ...]:
+        """The nodes that the fault controls while it is active. For most faults, these are all of its `nodes`."""
+        return self.nodes
+
+    @property
     def cut_links(self) -> frozenset[Pair]:
         """The links that the fault cuts. The controller probes them to verify the cut."""
         return frozenset()

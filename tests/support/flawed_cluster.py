@@ -258,6 +258,11 @@ class Leaving(Reporting):
         return True
 
 
+class Raising(Leaving):
+    async def change_members(self, environment, first, members, timeout_s):
+        raise ConnectionRefusedError
+
+
 class WithRoles(Plain):
     def role_commands(self, node, nodes):
         return {"server": self.command(node, nodes), "idle": [node.python, "-c", "import time; time.sleep(1e6)"]}

@@ -88,15 +88,19 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
     is_sudden: bool = False
     """Whether the power fails as the fault begins, and not as it ends. The nodes then stay down until it ends."""
     others: tuple[Node, ...] = ()
-    """The remaining nodes, if all lose power. They may be down or belong to another fault, and are left that way."""
+    """Those of the nodes that only lose power. They may be down or belong to another fault, and are left that way."""
+
+    def __post_init__(self) -> None:
+        if not {*self.others} <= {*self.nodes}:
+            raise ValueError("`others` must be among `nodes`")
 
     @property
-    def main_targets(self) -> tuple[Node, ...]:
-        return (*self.nodes, *self.others)
+    def own_nodes(self) -> tuple[Node, ...]:
+        return tuple(node for node in self.nodes if node not in self.others)
 
     def describe(self) -> str:
         kind = f"{self.kind} (writes)" if self.setting.write_error else self.kind
-        return f"{kind} disk of {', '.join(self.main_targets)}"
+        return f"{kind} disk of {', '.join(self.nodes)}"
 
     @property
     def waits_for_calls(self) -> bool:
@@ -116,8 +120,8 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             elif self.is_sudden:
                 await cluster.environment.set_disk(node, DiskSetting())
 
-        were_running = await self._cut_power(cluster) if self.is_sudden else None
-        await cluster.on_all(self.nodes, break_disk)
+        were_running = await self._cut_power(cluster, self._list_intact_others(cluster)) if self.is_sudden else None
+        await cluster.on_all(self.own_nodes, break_disk)
         return were_running
 
     async def undo(self, cluster: Cluster) -> None:
@@ -140,28 +144,28 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             await cluster.start(node)
 
         if self.setting.volatile and cluster.environment.has_processes and not self.is_sudden:
-            await self._prepare_power_failure(cluster)
-            await self._cut_power(cluster)
-            if len(self.main_targets) == len(cluster.environment.nodes):
+            others = self._list_intact_others(cluster)
+            await self._prepare_power_failure(cluster, others)
+            await self._cut_power(cluster, others)
+            if len(self.nodes) == len(cluster.environment.nodes):
                 await cluster.environment.sleep(_OUTAGE_S)
-        await cluster.on_all(self.nodes, repair)
+        await cluster.on_all(self.own_nodes, repair)
 
-    async def _cut_power(self, cluster: Cluster) -> Mapping[Node, bool]:
+    def _list_intact_others(self, cluster: Cluster) -> list[Node]:
+        """Leave out the `others` that are leaving or damaged. Their files are being replaced, so none are needed."""
+        damaged = cluster.damaged.unrecovered_nodes
+        return [node for node in self.others if not cluster.members.is_leaving(node) and node not in damaged]
+
+    async def _cut_power(self, cluster: Cluster, others: Sequence[Node]) -> Mapping[Node, bool]:
         """Kill the nodes and return whether each was running. The `others` also lose their unsynced writes now."""
 
         async def lose_writes(node: Node) -> None:
-            await cluster.environment.set_disk(node, self.setting)
+            await cluster.environment.set_disk(node, replace(self.setting, sync_error=False))
             await cluster.environment.set_disk(node, DiskSetting())
 
         # Real nodes take time to kill, and one that was back early would recover its data from the others.
-        were_running = await cluster.on_all(self.nodes, cluster.kill)
-        # The files of a node that is leaving or damaged are being replaced, and the cluster cannot count on them.
-        intact = [
-            node
-            for node in cluster.environment.nodes
-            if not cluster.members.is_leaving(node) and node not in cluster.damaged.unrecovered_nodes
-        ]
-        if others := [node for node in intact if node in self.others]:
+        were_running = await cluster.on_all(self.own_nodes, cluster.kill)
+        if others:
             async with cluster.interrupt(others):
                 await cluster.on_all(others, lose_writes)
         return were_running
@@ -175,18 +179,22 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             reason = f"{node} wrote to the disk after reading corrupted data, and may be right to refuse to work"
             await cluster.ledger.excuse(node, (EXITS, LOGS, RECOVERY), reason, DATA_REPLACED, is_certain=False)
 
-    async def _prepare_power_failure(self, cluster: Cluster) -> None:
+    async def _prepare_power_failure(self, cluster: Cluster, others: Sequence[Node]) -> None:
         """Make the last moments before the power fails likely to expose a bug."""
 
         async def delay_syncs(delay_ms: float, duration_s: float) -> None:
             setting = replace(self.setting, sync_error=False, sync_delay_ms=delay_ms)
-            await cluster.on_all(self.nodes, lambda node: cluster.environment.set_disk(node, setting))
+            await cluster.on_all(self.own_nodes, lambda node: cluster.environment.set_disk(node, setting))
             await cluster.environment.sleep(duration_s)
 
+        for node in others:
+            await cluster.environment.set_disk(node, DiskSetting(sync_delay_ms=_STALLED_SYNC_MS))
         if self.setting.sync_error and self.setting.posix is True:
             # Time for one sync, which a node that retries the failed one treats as a success.
             await delay_syncs(_RETRIED_SYNC_MS, 1.5 * _RETRIED_SYNC_MS / 1000)
         elif self.setting.sync_error or self.setting.sync_delay_ms:
+            if others:
+                await cluster.environment.sleep(_STALL_S)
             return
         await delay_syncs(_STALLED_SYNC_MS, _STALL_S)
 
@@ -196,24 +204,26 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
         Dedicated disks prove `full` by having no free space, once a write was refused or a short wait has passed.
         """
         if self.is_sudden:
-            killed = Killed(self.nodes).evidence(observed)
+            killed = Killed(self.own_nodes).evidence(observed)
             losses = self._collect_damage(observed)
-            return {**killed, "lost": losses} if killed and losses.keys() >= {*self.nodes} else None
+            return {**killed, "lost": losses} if killed and losses.keys() >= {*self.own_nodes} else None
         counter = _COUNTERS[self.kind]
         counts = nonzero_counts(
             (node, observed.increase(node, lambda observation: getattr(observation.get(DiskCounts), counter)))
-            for node in self.nodes
+            for node in self.own_nodes
         )
         if _has_layer(observed.before) and self.kind == "corrupt":
             return self._build_corruption_evidence(observed, counts)
         if _has_layer(observed.before) and self.kind in POWER_FAILURES:
+            # A node that is down writes nothing now, but what it wrote before is at stake.
+            counts |= nonzero_counts((node, observed.now.nodes[node].get(DiskCounts).held) for node in self.others)
             return {"writes": counts} if counts else None  # a node that writes nothing loses power all the same
         if self.kind == "full" and not (counts and self.setting.times) and (free := self._free_bytes(observed)):
             # A few more writes may fit into the last page of their file, so do not wait for a refusal for ever.
             waited = observed.now.time_ns - observed.before.time_ns >= _REFUSED_WRITE_TIMEOUT_NS
             is_full = not any(free.values()) and (counts or waited)
             return {"free_bytes": free, counter: counts} if is_full else None
-        return build_node_evidence(self.nodes, {counter: counts})
+        return build_node_evidence(self.own_nodes, {counter: counts})
 
     def undo_evidence(self, observed: Observations) -> Evidence:
         """Return what the disk layer has lost in a power failure, or which nodes may have spread a corruption."""
@@ -223,7 +233,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             return {"lost": self._collect_damage(observed)}
         unrepaired = nonzero_counts(
             (node, observed.increase(node, lambda observation: observation.get(DiskLayerState).writes_after_misread))
-            for node in self.nodes
+            for node in self.own_nodes
         )
         return {_UNREPAIRED: unrepaired} if self.kind == "corrupt" and unrepaired else {}
 
@@ -241,13 +251,13 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             if node in now.statuses or now.nodes[node].pid is None or (node in misread and has_waited)
             if node in misread or before.nodes[node].get(DiskCounts).held
         }
-        evidence = build_node_evidence(self.nodes, {"corrupted": corrupted})
+        evidence = build_node_evidence(self.own_nodes, {"corrupted": corrupted})
         return evidence and {**evidence, "misread": misread}
 
     def _collect_damage(self, observed: Observations) -> dict[Node, Mapping[str, object]]:
         """Return the reports that the nodes' disk layers have made since the fault began."""
         reports = {}
-        for node in [node for node in self.main_targets if node in observed.now.nodes]:
+        for node in self.nodes:
             before, now = (state.nodes[node].get(DiskLayerState) for state in (observed.before, observed.now))
             if now.damage is not None and now.damage_id != before.damage_id:
                 reports[node] = now.damage
@@ -259,7 +269,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
 
     def _free_bytes(self, observed: Observations) -> dict[Node, int]:
         """Return the free space of those nodes that have a separate disk."""
-        free = {node: observed.now.nodes[node].get(DiskCounts).free_bytes for node in self.nodes}
+        free = {node: observed.now.nodes[node].get(DiskCounts).free_bytes for node in self.own_nodes}
         return {node: size for node, size in free.items() if size is not None}
 
 
@@ -330,15 +340,17 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         # A fault on a disk that receives no writes could not be proved. A node at a point writes, but may not answer.
         candidates = view if self.at else self._exclude_idle_disks(view.only_with_leader)
         hits_all = self._cuts_all_power(view)
-        if hits_all and view.named:
-            candidates = replace(candidates, named=view.up or view.named)
-        nodes = choose_nodes(self.target, candidates, random)
+        # An error needs a node that can sync, but a mere power failure does not wait for those that are down.
+        if hits_all and view.up != view.nodes and (candidates.up or self.kind in POWER_FAILURES):
+            nodes = candidates.up
+        else:
+            nodes = choose_nodes(self.target, candidates, random)
         if self.kind in _STOPS_NODES and not view.named:
             # Writes also stop without a majority, so the last of these nodes to fail must still be part of one.
             nodes = _sample_at_most(max(1, len(view.running) - len(view.nodes) // 2), nodes, random)
         is_sudden = self.at is not None and self.kind in POWER_FAILURES
         others = tuple(node for node in view.nodes if hits_all and node not in nodes)
-        return FaultyDisks(nodes, self.kind, setting, is_sudden, others)
+        return FaultyDisks(view.nodes if hits_all else nodes, self.kind, setting, is_sudden, others)
 
     def _cuts_all_power(self, view: ClusterView) -> bool:
         """Return whether all nodes are to lose power, even those that cannot be targeted.
@@ -346,7 +358,7 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         A node's own file layer loses only what it writes during the fault, so such a node would have nothing to lose.
         """
         is_for_all = {*view.named} == {*view.nodes} if view.named else self.target == "all"
-        return is_for_all and self.kind in POWER_FAILURES and _has_layer(view.now)
+        return is_for_all and _KINDS[self.kind].volatile and _has_layer(view.now)
 
     def _exclude_idle_disks(self, view: ClusterView) -> ClusterView:
         """Return the view without the nodes whose disk layer has seen none of the operations that the fault acts on.

@@ -47,6 +47,13 @@ def test_a_member_may_exit_but_not_crash_once_its_removal_is_requested(run, ling
     assert any(excuse["used_by"] for excuse in results["excuses"]) == (not objections)
 
 
+@slow
+def test_a_change_of_members_that_keeps_raising_is_not_blamed_on_the_cluster(run):
+    results = run("Raising", ["wait 1s", "start membership:replace on n1", "stop membership"])
+    assert results["verdict"] == "unknown"
+    assert "ConnectionRefusedError" in results["reason"]
+
+
 # -- power failures
 
 POWER_FAILURES = {
@@ -54,6 +61,7 @@ POWER_FAILURES = {
     "named": ["start shutdown on n3", "start disk:lose on all", "wait 500ms", "stop disk", "stop shutdown"],
     "paused": ["start pause on n3", "start disk:lose:all", "wait 500ms", "stop disk", "stop pause"],
     "back": ["start kill on n3", "start disk:lose:all", "stop kill", "wait 500ms", "stop disk"],
+    "all-down": ["start kill on all", "start disk:lose:all", "wait 500ms", "stop disk", "stop kill"],
     "role": ["start kill:role=idle on n3", "start disk:lose:all", "wait 500ms", "stop disk", "stop kill"],
 }
 
@@ -78,6 +86,19 @@ def test_all_power_fails_even_at_a_node_that_another_fault_holds(run, state):
 def test_all_power_fails_on_real_nodes(run_locally, state):
     require_layers("disk")
     assert_power_fails_at_the_primary(run_locally, state)
+
+
+@slow
+@pytest.mark.parametrize("state", ["killed", "paused", "back", "all-down"])
+def test_a_correct_cluster_passes_even_if_its_only_writer_was_down(run, state):
+    assert list_objections(run("Plain", ["wait 1s", *POWER_FAILURES[state]], workload="set")) == {}
+
+
+@slow
+def test_the_power_of_all_nodes_fails_after_the_errors_of_one(run):
+    results = run("Plain", ["wait 1s", "start disk:fail-lose:all", "wait 500ms"])
+    (fault,) = results["faults"]
+    assert ([*fault["evidence"]["failed"]], sorted(fault["evidence"]["lost"])) == (["n3"], ["n1", "n2", "n3"])
 
 
 # -- first starts
