@@ -159,6 +159,7 @@ class Members:
                 await self.end(node)
         except EnvironmentFailure as failure:
             self.failure = failure
+            environment.warnings.add("members", f"an attempt to change the members failed: {failure}")
             return False
         return True
 

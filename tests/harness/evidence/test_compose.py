@@ -48,6 +48,8 @@ def test_a_node_that_is_restarted_again_and_again_has_not_recovered(run_project)
     ("helper", "verdict"), [("exit 1", "invalid"), (AFTER_THE_RESTART, "unknown")], ids=["early", "late"]
 )
 def test_a_failed_helper_excuses_the_cluster_only_if_it_has_not_served_since(run_project, helper, verdict):
-    results = run_project(define_node("n1", "dead"), exporter=define_service("n1", "sh", "-c", helper))
+    nodes = define_node("n1", "dead")
+    nodes["n1"]["depends_on"] = ["coordinator"]
+    results = run_project(nodes, coordinator=define_service("n1", "sh", "-c", helper))
     assert list_objections(results)["recovery"] == verdict, results["reason"]
-    assert ["exporter" in excuse["reason"] for excuse in results["excuses"]] == [True] * (verdict == "unknown")
+    assert ["coordinator" in excuse["reason"] for excuse in results["excuses"]] == [True] * (verdict == "unknown")

@@ -49,9 +49,9 @@ def test_a_member_may_exit_but_not_crash_once_its_removal_is_requested(run, ling
 
 @slow
 def test_a_change_of_members_that_keeps_raising_is_not_blamed_on_the_cluster(run):
-    results = run("Raising", ["wait 1s", "start membership:replace on n1", "stop membership"])
+    results = run("Raising", ["wait 1s", "start membership:remove on n1", "stop membership"])
     assert results["verdict"] == "unknown"
-    assert "ConnectionRefusedError" in results["reason"]
+    assert "ConnectionRefusedError" in results["warnings"]["members"]
 
 
 # -- power failures

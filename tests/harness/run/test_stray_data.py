@@ -53,7 +53,8 @@ def image():
     """An image that gives its working directory to another user, as those of Redis do."""
     base = asyncio.run(ensure_base_image(DockerEngine(), print, None))
     recipe = f"FROM {base}\nRUN mkdir -m 777 /var/lib/db\nENTRYPOINT {json.dumps(ENTRY_POINT)}\n"
-    built, _ = on_engine(lambda client: client.images.build(fileobj=io.BytesIO(recipe.encode()), rm=True))
+    # With the cache, two workers would get the same image, and one would remove it under the other.
+    built, _ = on_engine(lambda client: client.images.build(fileobj=io.BytesIO(recipe.encode()), rm=True, nocache=True))
     yield built.id
     on_engine(lambda client: client.images.remove(built.id))
 
