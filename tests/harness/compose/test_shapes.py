@@ -164,11 +164,26 @@ def test_a_partition_separates_a_node_from_a_helper(tmp_path, section, verdict):
     assert results["faults"][0]["evidence"].get("helpers") == (None if section else {"proxy": ["a", "c"]})
 
 
+WATCHDOG = """
+import contextlib, socket, subprocess, sys, time
+address = None
+while not address:  # the name is resolved only once, since a busy engine may take seconds for that
+    with contextlib.suppress(OSError), socket.create_connection((sys.argv[1], 7000), 1) as link:
+        address = link.getpeername()
+    time.sleep(0.1)
+subprocess.Popen(["python3", "/store.py"])
+with contextlib.suppress(OSError):
+    while True:
+        socket.create_connection(address, 1.5).close()
+        time.sleep(0.1)
+"""
+"""Starts the store, and ends when its peer cannot be reached."""
+
+
 def write_watchful(directory, peer, reaction, is_declared=True):
     """Write nodes that talk only to a store, and of which b reacts when it cannot reach `peer`."""
     front = server(variables={"PRIMARY": "store:7000"}, depends_on={"store": {"condition": "service_healthy"}})
-    reaches = f"timeout 0.5 bash -c ': </dev/tcp/{peer}/7000' 2>/dev/null"
-    line = f"python3 /store.py & until {reaches}; do sleep 0.1; done; while {reaches}; do sleep 0.1; done; {reaction}"
+    line = f"python3 -c '{WATCHDOG}' {peer}; {reaction}"
     watchful = front | {"command": ["bash", "-c", line], "init": True}
     if not is_declared:
         del watchful["depends_on"]

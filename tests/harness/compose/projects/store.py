@@ -60,6 +60,7 @@ class Handler(socketserver.StreamRequestHandler):
 
 
 class Server(socketserver.ThreadingTCPServer):
+    request_queue_size = 1024  # or a busy machine drops connections, which looks like a partition
     allow_reuse_address = daemon_threads = True
 
     def handle_error(self, *_):
