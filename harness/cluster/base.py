@@ -45,7 +45,8 @@ class ClusterObservation(msgspec.Struct, frozen=True):
     """A snapshot of a cluster.
 
     `nodes` has the environment's observation of each node. `statuses` has the reports of the nodes that were asked and
-    answered. `heard` has the links on which a probe arrived. `members` is `Members.joined_nodes`.
+    answered. `heard` has the links on which a probe arrived. `members` is `Members.joined_nodes`, and
+    `pending_members` is `Members.pending`.
     """
 
     time_ns: int
@@ -53,6 +54,7 @@ class ClusterObservation(msgspec.Struct, frozen=True):
     statuses: Mapping[Node, NodeStatus]
     heard: frozenset[Pair] = frozenset()
     members: frozenset[Node] | None = None
+    pending_members: Mapping[Node, str] = {}
 
     @property
     def leaders(self) -> tuple[Node, ...]:
@@ -89,11 +91,12 @@ class Cluster(LiveNodes):
         environment = self.environment
         nodes = await self.on_all(environment.nodes, self.observe_node)
         members = self.members.joined_nodes  # now, because it must not be older than the names of the members
+        pending = self.members.pending
         running = [
             node for node, observation in nodes.items() if observation.pid is not None and not observation.paused
         ]
         statuses = await self.statuses([node for node in running if asked is None or node in asked])
-        return ClusterObservation(environment.now_ns(), nodes, statuses, members=members)
+        return ClusterObservation(environment.now_ns(), nodes, statuses, members=members, pending_members=pending)
 
     async def form(self, limit_s: float, diagnose: Callable[[str], Awaitable[str | None]] | None = None) -> str | None:
         """Join the started nodes into a cluster, and wait until it is healthy. Return the problem, or None on success.

@@ -55,6 +55,9 @@ class Members:
         self._vacant: set[Node] = set()
         self._leaving: set[Node] = set()
         """The nodes whose removal has been requested, and may have taken effect even if the request has failed."""
+        self._accepted: Collection[str] = ()
+        """The members that the last successful call of `change_members` has asked for."""
+        self._replaced: set[Node] = set()
         self._attempts = 0
         self._is_changing = False
         self.failure: EnvironmentFailure | None = None
@@ -76,6 +79,7 @@ class Members:
         self._vacant.add(node)
         await self._cluster.kill(node, REMOVED)
         await self._environment.wipe(node)
+        self._replaced.add(node)
         await self._end_removal(node)
         if self.on_replaced is not None:
             await self.on_replaced(node)
@@ -84,6 +88,12 @@ class Members:
     def joined_nodes(self) -> frozenset[Node] | None:
         """The nodes whose members have joined, if the adapter changes them one at a time. Else the leader tells."""
         return None
+
+    @property
+    def pending(self) -> dict[Node, str]:
+        """The new members that no call of `change_members` is known to have added."""
+        names = {node: self._environment.member(node)[0] for node in self._replaced}
+        return {node: name for node, name in names.items() if name not in self._accepted}
 
     def find_unfinished_change(self) -> str | None:
         """Describe what a change of one member is waiting for, if anything."""
@@ -133,7 +143,6 @@ class Members:
         `EnvironmentFailure` is stored in `failure`, not raised.
         """
         environment = self._environment
-        self.failure = None
         try:
             for node in sorted(self._vacant.intersection(nodes)):
                 await self._cluster.start(node)
@@ -147,9 +156,12 @@ class Members:
             first = environment.nodes[self._attempts % len(environment.nodes)]
             members = dict(environment.member(node) for node in nodes)
             connections = environment.admin_connections
-            if not await connections.call_adapter(_call_change_members, self._system, connections, first, members):
+            is_done = await connections.call_adapter(_call_change_members, self._system, connections, first, members)
+            self.failure = None  # only now, or the cluster would be blamed while a call is about to raise again
+            if not is_done:
                 return False
 
+            self._accepted = members.keys()
             for node in staying:
                 await self._end_removal(node)
             await self._start_exited(staying)

@@ -162,6 +162,7 @@ if __name__ == "__main__":
     sys.exit(run_client(*sys.argv[2:]) if sys.argv[1] == "client" else Server(*sys.argv[1:]).serve())
 
 from splitbrain import NodeStatus, System  # noqa: E402 - the nodes do not need it
+from splitbrain.harness.nodes.location import member_node  # noqa: E402
 
 
 class Client:
@@ -249,8 +250,8 @@ class Leaving(Reporting):
         return NodeStatus(leads=node.name == "n3", leader="n3", applied=1, member=member, members=self.members)
 
     async def change_members(self, environment, first, members, timeout_s):
-        for member in {*self.members} - {*members}:
-            node = environment.location(member.partition("/")[0])
+        for name in {*map(member_node, self.members)} - {*map(member_node, members)}:
+            node = environment.location(name)
             with suppress(OSError, ValueError):
                 ask((node.address, node.port), "leave", int(self.tuning["status"]))
         await environment.sleep(0.2)
@@ -260,7 +261,13 @@ class Leaving(Reporting):
 
 class Raising(Leaving):
     async def change_members(self, environment, first, members, timeout_s):
+        await environment.sleep(2)  # so that a call is in progress nearly all the time
         raise ConnectionRefusedError
+
+
+class Refusing(Leaving):
+    async def change_members(self, environment, first, members, timeout_s):
+        return False
 
 
 class WithRoles(Plain):

@@ -144,7 +144,9 @@ def _reported_members(observed: ClusterObservation) -> dict[Node, str]:
 
 def _applied_counts(observed: ClusterObservation, members: Mapping[Node, str]) -> dict[Node, int]:
     """Return how many entries these members have applied, without those that do not answer or have applied none."""
-    statuses = {node: observed.statuses.get(node) for node in members}
+    # Until a change has succeeded, only its name tells a new member from the one that it is to replace.
+    current = [node for node, name in members.items() if observed.pending_members.get(node) in (None, name)]
+    statuses = {node: observed.statuses.get(node) for node in current}
     return nonzero_counts(
         (node, status.applied)
         for node, status in statuses.items()

@@ -48,8 +48,16 @@ def test_a_member_may_exit_but_not_crash_once_its_removal_is_requested(run, ling
 
 
 @slow
-def test_a_change_of_members_that_keeps_raising_is_not_blamed_on_the_cluster(run):
-    results = run("Raising", ["wait 1s", "start membership:remove on n1", "stop membership"])
+@pytest.mark.parametrize(("adapter", "verdict"), [("Leaving", "valid"), ("Refusing", "invalid")])
+def test_the_old_member_does_not_pass_for_its_replacement(run, adapter, verdict):
+    results = run(adapter, ["wait 1s", "start membership:replace on n1", "stop membership"])
+    assert (results["verdict"], results["checks"]["recovery"]["verdict"]) == (verdict, verdict)
+
+
+@slow
+@pytest.mark.parametrize("kind", ["remove", "replace"])
+def test_a_change_of_members_that_keeps_raising_is_not_blamed_on_the_cluster(run, kind):
+    results = run("Raising", ["wait 1s", f"start membership:{kind} on n1", "stop membership"])
     assert results["verdict"] == "unknown"
     assert "ConnectionRefusedError" in results["warnings"]["members"]
 
