@@ -309,13 +309,16 @@ class Agent:
         """Return whether ip6tables works on this machine."""
         return self._filters.has_ipv6
 
-    def drop_clients(self, kind: str, peers: list[str], port: int, at_ns: int | None = None) -> None:
+    def drop_clients(
+        self, kind: str, peers: list[str], helpers: list[str], port: int, at_ns: int | None = None
+    ) -> None:
         """Drop packets to the service's port unless they come from `peers`, starting at the Unix time `at_ns`."""
-        self._filters.install(kind, client_rules(self._filters.chain(kind), peers, self._address, port), at_ns)
+        rules = client_rules(self._filters.chain(kind), peers, self._address, port, helpers=helpers)
+        self._filters.install(kind, rules, at_ns)
 
-    def has_clients(self, peers: list[str], port: int, seconds: float) -> bool:
-        """Wait for `seconds`, and return whether a packet arrived that `drop_clients` would have dropped."""
-        rules = client_rules(self._filters.chain(_COUNTING_CHAIN), peers, self._address, port, drops=False)
+    def has_clients(self, ignored: list[str], port: int, seconds: float) -> bool:
+        """Wait for `seconds`, and return whether the port got a packet from an address that is not `ignored`."""
+        rules = client_rules(self._filters.chain(_COUNTING_CHAIN), ignored, self._address, port, drops=False)
         try:
             self._filters.install(_COUNTING_CHAIN, rules)
             time.sleep(seconds)

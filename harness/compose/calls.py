@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 COPIES = ".copies"
 """The directory in an agent's volume with the copies of bind mounts."""
 COPY_TIMEOUT_S = 300.0
+_READ_TIMEOUT_S = 10.0
 _ADDED = 1
 """The engine's code for a path that a container has added to its image."""
 
@@ -89,6 +90,33 @@ def run_in_container(client: DockerClient, name: str, command: Sequence[str]) ->
         raise OSError(repr(output))
     assert isinstance(output, bytes)
     return output.decode(errors="replace")
+
+
+def list_neighbours(client: DockerClient, name: str, agent: str) -> list[str]:
+    """Return the addresses in the container's ARP table, which outlasts its connections. Raises OSError.
+
+    Its own image may have no tools, so a container with the image of `agent` joins its network.
+    """
+    if containers.inspect_state(client, name).pid is None:
+        return []
+    details = client.api.inspect_container(agent)
+    reader = f"{agent}-neighbours-{secrets.token_hex(4)}"
+    client.containers.create(
+        details["Image"],
+        ["cat", "/proc/net/arp"],
+        name=reader,
+        labels=details["Config"]["Labels"],
+        network_mode=f"container:{name}",
+        cap_drop=["ALL"],
+    )
+    try:
+        status, table, errors = containers.run_to_completion(client, reader, scale_to_load(_READ_TIMEOUT_S))
+    finally:
+        resources.remove_container(client, reader)
+    if status != 0:
+        raise OSError(errors or f"not finished within {_READ_TIMEOUT_S:g} s")
+    _heading, *rows = table.splitlines()
+    return [row.split()[0] for row in rows]
 
 
 class Copy(NamedTuple):

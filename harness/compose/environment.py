@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import posixpath
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -23,6 +23,7 @@ from splitbrain.harness.compose.clients import ServiceClients
 from splitbrain.harness.compose.data import NodeData
 from splitbrain.harness.compose.expansion import expand_replicas, name_replicas
 from splitbrain.harness.compose.files import list_mounted, read_texts
+from splitbrain.harness.compose.helpers import HelperDependencies
 from splitbrain.harness.compose.images import ensure_images
 from splitbrain.harness.compose.mounts import Storage
 from splitbrain.harness.compose.ports import watch_published_ports
@@ -34,7 +35,6 @@ from splitbrain.harness.compose.startup import (
     ServiceState,
     describe_unhealthy,
     is_restarted,
-    list_needed_helpers,
 )
 from splitbrain.harness.compose.system import ComposeSystem, list_jobs
 from splitbrain.harness.environments.base import (
@@ -101,7 +101,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._replicas = name_replicas(self._project.services, system.nodes, len(self.nodes))
         self._service_of = {name: service for service, names in self._replicas.items() for name in names}
         self._original = expand_replicas(self._project.model, self._replicas)
-        self._dependencies = Dependencies(self._original["services"], self.nodes)
+        self._start_order = Dependencies(self._original["services"], self.nodes)
         self._jobs = self._list_replicas(list_jobs(type(system)))
         """The jobs that have neither finished nor been given up."""
         self._labels = resources.run_labels(self._run_name)
@@ -123,6 +123,15 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         """Since when each healthy node has listened only on other ports; None once it has opened its own."""
         self._awaited_job: str | None = None
         self._client_service = self._choose_client_service()
+        self._dependencies = HelperDependencies(
+            services=self._original["services"],
+            nodes=self.nodes,
+            reachable=self._list_replicas(system.reachable),
+            client_service=self._client_service,
+            filters=self._filters,
+            get_addresses=lambda: self._addresses,
+            list_neighbours=self._list_neighbours,
+        )
 
     def _choose_client_service(self) -> str | None:
         """Return the replica in which the clients run; None if they run on this machine."""
@@ -189,7 +198,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             self.stray_data = None
 
         await self._create_services()
-        await self._watch_contacts()
+        if Capability.PARTITION in self.capabilities:
+            await self._dependencies.watch_nodes()
         self._prepare_clients()
         await self._start_until_nodes_run()
 
@@ -223,13 +233,6 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 hint = f"if it needs longer, raise {describe_setting('startup_timeout')}"
                 raise EnvironmentFailure(f"the nodes did not start within {timeout_s:g} s: {wait}; {hint}")
             await self.sleep(_POLL_S)
-
-    async def _watch_contacts(self) -> None:
-        """Notice which helpers the nodes connect to. A node may do that only once, as soon as it starts."""
-        addresses = self._addresses
-        of_helpers = {*addresses.values()} - {addresses[node] for node in self.nodes}
-        if of_helpers and Capability.PARTITION in self.capabilities:
-            await self._filters.watch_contacts(sorted(of_helpers))
 
     def _prepare_clients(self) -> None:
         """Let client processes start in their service. If they run on this machine, watch where they connect."""
@@ -294,7 +297,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         for node in storage.data:
             for job in self._jobs:
                 if storage.fills(job, node):
-                    self._dependencies.wait_for_job(node, job)
+                    self._start_order.wait_for_job(node, job)
 
     def _plan_edits(self) -> dict[str, str]:
         """Return the new content of each mounted file that mentions a fixed address."""
@@ -381,7 +384,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         states = await self._inspect_services()
         pending = self._service_of.keys() - self._started
         try:
-            waits = {name: self._dependencies.find_wait(name, states) for name in sorted(pending)}
+            waits = {name: self._start_order.find_wait(name, states) for name in sorted(pending)}
         except ServiceExited as error:
             if error.service in self.nodes and await self.restart_exited(self.nodes, restart, is_startup=True):
                 return str(error)
@@ -548,15 +551,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         return PortUse((), msgspec.convert(endpoints, tuple[str, ...]))
 
     def list_helpers(self) -> tuple[str, ...]:
-        """Return the running helpers that a partition may cut off.
-
-        Filters act on addresses. So a helper is spared too if it shares the address of a node or of a spared helper.
-        """
-        spared = [*self.nodes, *self._list_replicas(self._system.reachable), self._client_service]
-        addresses = self._addresses
-        reachable = {address for name, address in addresses.items() if name in spared}
-        running = sorted(name for name in self._helpers if name in addresses and name not in self._exited_helpers)
-        return tuple(name for name in running if addresses[name] not in reachable)
+        running = self._helpers.keys() - self._exited_helpers
+        return tuple(name for name in self._dependencies.list_separable() if name in running)
 
     async def cut_helpers(self, helpers: Collection[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
         known = self._addresses
@@ -566,22 +562,26 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         await self._filters.cut_helpers(addresses, deaf, mute)
 
     async def list_dependencies(self, node: Node) -> Sequence[Dependency]:
-        traffic = await self._filters.measure_helpers(node)
-        declared = list_needed_helpers([node], self._original["services"], self.nodes)
-        return [
-            Dependency(name, name in declared, traffic.dropped.get(address, 0))
-            for name, address in self._addresses.items()
-            if name in declared or address in traffic.contacted
-        ]
+        return await self._dependencies.list_of_node(node)
+
+    async def cut_clients(self, nodes: Iterable[Node]) -> None:
+        await self._filters.cut_clients(nodes, self._dependencies.list_addresses())
+
+    async def _list_non_clients(self) -> list[str]:
+        return [*await super()._list_non_clients(), *await self._dependencies.find_unused_by_clients()]
+
+    async def _list_neighbours(self, service: str) -> list[str]:
+        read = partial(calls.list_neighbours, agent=self._agent_container(self.nodes[0]))
+        return await self._call_container(f"look at the network of {service}", self._find_container(service), read)
 
     async def observe(self, node: Node) -> NodeObservation:
-        """Count only the dropped packets of the node's dependencies. Those of a metrics scraper prove nothing."""
+        """Do not count the dropped packets of unrelated helpers. Those of a metrics scraper prove nothing."""
         observation = await super().observe(node)
-        if not observation.caught.get(PacketFilter.CUT_HELPERS):
-            return observation
-        addresses = self._addresses  # several helpers may share one
-        dropped = {addresses[needed.helper]: needed.dropped for needed in await self.list_dependencies(node)}
-        caught = {**observation.caught, PacketFilter.CUT_HELPERS: sum(dropped.values())}
+        caught = dict(observation.caught)
+        if caught.get(PacketFilter.CUT_HELPERS):
+            caught[PacketFilter.CUT_HELPERS] = await self._dependencies.count_dropped_of_node(node)
+        if caught.get(PacketFilter.CUT_CLIENTS):
+            caught[PacketFilter.CUT_CLIENTS] = await self._dependencies.count_dropped_of_clients(node)
         return msgspec.structs.replace(observation, caught=caught)
 
     async def clear(self, node: Node) -> int:
@@ -622,21 +622,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             await self._warn_of_exit(name)
         for name in failed:
             exit_ns = states[name].exit_ns - self.origin.wall_ns
-            if exit_ns > served_ns and await self._may_be_needed(name):
+            if exit_ns > served_ns and await self._dependencies.may_be_needed(name):
                 return Obstacle(f"the helper service {name} {await self._describe_exit(name)}", exit_ns)
         return await super().find_recovery_obstacle(served_ns)
-
-    async def _may_be_needed(self, helper: str) -> bool:
-        """Return whether a node or the clients may depend on the helper, as far as their connections can be seen."""
-        addresses = self._addresses
-        is_beside_node = addresses.get(helper) in {addresses[node] for node in self.nodes}
-        if is_beside_node or self._client_service is not None or Capability.PARTITION not in self.capabilities:
-            return True
-        dependencies = await gather_all(map(self.list_dependencies, self.nodes))
-        used = [dependency.helper for own in dependencies for dependency in own]
-        used += self._list_replicas(self._system.reachable)
-        indirect = list_needed_helpers([*self.nodes, *used], self._original["services"], self.nodes)
-        return helper in used or helper in indirect
 
     async def fetch(self, directory: Path) -> None:
         await super().fetch(directory)

@@ -73,20 +73,6 @@ def _needs_node(name: str, services: Mapping[str, Model], nodes: Collection[str]
     return name in nodes or any(_needs_node(other, services, nodes) for other in needs)
 
 
-def list_needed_helpers(names: Collection[str], services: Mapping[str, Model], nodes: Collection[str]) -> set[str]:
-    """Return the helpers that these services declare as dependencies, directly or through other helpers."""
-    needed = set[str]()
-    pending = list(names)
-    while pending:
-        service = services[pending.pop()]
-        linked = [link.partition(":")[0] for link in service.get("links", ())]
-        for other in (*service.get("depends_on", ()), *linked):
-            if other in services and other not in nodes and other not in needed:
-                needed.add(other)
-                pending.append(other)
-    return needed
-
-
 class ServiceExited(EnvironmentFailure):
     """A service has exited, and so will never be what another one waits for."""
 

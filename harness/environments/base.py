@@ -209,7 +209,7 @@ class FaultActions(Runtime):
         return None
 
     async def find_nodes_with_clients(self) -> frozenset[Node]:
-        """Watch traffic briefly, and return the nodes at which `cut_clients` would have dropped a packet."""
+        """Watch traffic briefly, and return the nodes at which `cut_clients` would have dropped a client's packet."""
         return frozenset(self.nodes)
 
     # -- clocks and disks

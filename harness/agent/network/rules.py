@@ -74,10 +74,17 @@ def probe_match(port: int) -> str:
     return f"-p udp -m udp --dport {port}"
 
 
-def client_rules(chain: str, peers: Sequence[str], destination: str, port: int, drops: bool = True) -> list[str]:
-    """Return rules that drop, or only count, the packets to the service's port that do not come from `peers`."""
+def client_rules(
+    chain: str, peers: Sequence[str], destination: str, port: int, drops: bool = True, helpers: Sequence[str] = ()
+) -> list[str]:
+    """Return rules that drop, or only count, the packets to the service's port that do not come from `peers`.
+
+    Each of the `helpers` gets a rule of its own, so that its packets can be told from those of clients.
+    """
     target = " -j DROP" if drops else ""
-    return [f"-A {chain} -s {','.join(peers)} -j RETURN", f"-A {chain} -d {destination} -p tcp --dport {port}{target}"]
+    rule = f"-d {destination} -p tcp --dport {port}{target}"
+    of_helpers = [f"-A {chain} -s {helper} {rule}" for helper in helpers]
+    return [f"-A {chain} -s {','.join(peers)} -j RETURN", *of_helpers, f"-A {chain} {rule}"]
 
 
 def queue_rules(

@@ -634,13 +634,17 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         )
 
     async def find_nodes_with_clients(self) -> frozenset[Node]:
+        ignored = await self._list_non_clients()
         await self.sleep(_LAST_PACKET_S)
-        peers = [location.address for location in self._locations.values()]
         replies = await gather_all(
-            self._call_agent(node, "has_clients", peers=peers, port=location.port, seconds=_TRAFFIC_SAMPLE_S)
+            self._call_agent(node, "has_clients", ignored=ignored, port=location.port, seconds=_TRAFFIC_SAMPLE_S)
             for node, location in self._locations.items()
         )
         return frozenset(compress(self._locations, replies))
+
+    async def _list_non_clients(self) -> list[str]:
+        """Return the addresses whose packets to a node's port are known not to come from a client."""
+        return [location.address for location in self._locations.values()]
 
     async def _collect_probes(self, token: str, expected: frozenset[Pair]) -> frozenset[Pair]:
         """Return the expected pairs whose probe with this token has arrived."""

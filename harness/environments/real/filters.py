@@ -25,6 +25,9 @@ from splitbrain.harness.systems.run_state import create_random
 _CUT_LEAD_NS = 50_000_000
 """How far ahead a cut is scheduled, so that every agent has received its part by then."""
 
+_CountsByKind = dict[str, dict[str, int]]
+"""Numbers of packets, by the kind of their filter and then by address."""
+
 
 class _Request(msgspec.Struct, frozen=True):
     """A request to an agent for a packet filter. `timed` filters take effect on all nodes at the same moment."""
@@ -77,12 +80,13 @@ class NodeFilters:
         }
         await self._replace(PacketFilter.ISOLATE, requests)
 
-    async def cut_clients(self, nodes: Iterable[Node]) -> None:
-        """Let only peers reach the service port of these nodes."""
+    async def cut_clients(self, nodes: Iterable[Node], helpers: Sequence[str] = ()) -> None:
+        """Let only peers reach the service port of these nodes. `helpers` are addresses for `measure_clients`."""
         peers = [location.address for location in self._locations.values()]
-        requests = {
-            node: _Request("drop_clients", {"peers": peers, "port": self._locations[node].port}) for node in nodes
-        }
+        requests = {}
+        for node in nodes:
+            arguments = {"peers": peers, "helpers": list(helpers), "port": self._locations[node].port}
+            requests[node] = _Request("drop_clients", arguments)
         await self._replace(PacketFilter.CUT_CLIENTS, requests)
 
     async def cut_helpers(self, addresses: list[str], deaf: Collection[Node], mute: Collection[Node]) -> None:
@@ -100,11 +104,19 @@ class NodeFilters:
         await self._replace(PacketFilter.CONTACTS, dict.fromkeys(self._nodes, request))
 
     async def measure_helpers(self, node: Node) -> HelperTraffic:
-        reply = await self._call_agent(node, "count_by_address")
-        observed, dropped = msgspec.convert(reply, list[dict[str, dict[str, int]]])
+        observed, dropped = await self._count_by_address(node)
         # A cut comes first, and hides the packets that it drops from the other filter.
         contacted = {*observed.get(PacketFilter.CONTACTS, ()), *observed.get(PacketFilter.CUT_HELPERS, ())}
         return HelperTraffic(contacted, dropped.get(PacketFilter.CUT_HELPERS, {}))
+
+    async def measure_clients(self, node: Node) -> Mapping[str, int]:
+        """Return how many packets `cut_clients` has dropped of each helper. The rest are under the node's address."""
+        _, dropped = await self._count_by_address(node)
+        return dropped.get(PacketFilter.CUT_CLIENTS, {})
+
+    async def _count_by_address(self, node: Node) -> tuple[_CountsByKind, _CountsByKind]:
+        reply = await self._call_agent(node, "count_by_address")
+        return msgspec.convert(reply, tuple[_CountsByKind, _CountsByKind])
 
     async def shape(self, traffic: Mapping[Node, Traffic]) -> None:
         """Disturb the packets that these nodes receive from their peers."""

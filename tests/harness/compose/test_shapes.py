@@ -234,6 +234,35 @@ def test_the_packets_of_a_scraper_do_not_prove_a_partition(tmp_path):
 
 
 @pytest.mark.rotated
+@pytest.mark.parametrize("route", ["machine", "service", "proxy"])
+def test_only_clients_and_their_proxy_prove_that_clients_were_cut_off(tmp_path, route):
+    services = {"a": server(), "b": server(), "metrics": SCRAPER}
+    section = {"jobs": []}
+    if route != "machine":
+        services["tools"] = server()
+        section["client"] = {"service": "tools", "command": ["python3", "/store.py", "client"]}
+    if route == "proxy":
+        services["proxy"] = server(variables={"PRIMARY": "a:7000"}, healthcheck=LISTENS)
+        section["client"]["command"][:0] = ["env", "SPLITBRAIN_ADDRESS=proxy"]
+    write(tmp_path, services, ["a", "b"], section)
+
+    # The only client uses a, and only the scraper uses b.
+    steps = ["wait 1s", "start clients on a", "stop clients", "start clients on b", "wait 1s", "stop clients"]
+    (tmp_path / "steps.toml").write_text(f"steps = {json.dumps(steps)}")
+    results = judge(tmp_path, "--scenario", "steps.toml", "--time-limit", 1, "--concurrency", 1)
+    assert [bool(fault["evidence"]) for fault in results["faults"][:2]] == [True, False]
+    assert list_objections(results) == {"nemesis": "unknown"}
+
+
+@pytest.mark.rotated
+def test_clients_are_not_cut_off_from_a_node_that_only_a_scraper_uses(tmp_path):
+    write(tmp_path, {"a": server(), "b": server(), "metrics": SCRAPER}, ["a", "b"], {"jobs": []})
+    options = ("--nemesis", "clients:one", "--interval", 0.5, "--time-limit", 6, "--concurrency", 1, "--rate", 50)
+    results = judge(tmp_path, *options)
+    assert {tuple(fault["nodes"]) for fault in results["faults"]} == {("a",)}
+
+
+@pytest.mark.rotated
 def test_a_scraper_that_fails_with_its_node_does_not_excuse_it(tmp_path):
     line = "while timeout 5 bash -c ': </dev/tcp/a/7000'; do sleep 0.1; done; exit 1"
     scraper = job(line, depends_on={"a": {"condition": "service_healthy"}})
