@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -68,7 +69,10 @@ def test_rabbitmq(tmp_path):
     adapter = ROOT / "examples" / "rabbitmq" / "rabbitmq.py"
     tried = run_command(tmp_path, "try", adapter)
     assert tried.returncode == 0, tried.stdout + tried.stderr
-    options = "--nemesis partition,kill --interval 10 --time-limit 40 --concurrency 30 --seed 1"
+    # The kill comes last, because RabbitMQ 3.10 can hang for good if it boots during a partition.
+    steps = ["wait 3s", "start partition on n2", "wait 5s", "stop partition", "wait 5s", "start kill on n1", "wait 5s"]
+    (tmp_path / "steps.toml").write_text(f"steps = {json.dumps(steps)}")
+    options = f"--scenario {tmp_path}/steps.toml --time-limit 1 --concurrency 30 --seed 1"
     results = run_test(tmp_path, adapter, options)
     assert results["verdict"] == "valid", results["reason"]
 
