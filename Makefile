@@ -48,7 +48,7 @@ test-integration: test-setup ## run the tests that start nodes or a browser, or 
 test-release: test-setup ## run the compatibility suite, a sample of mutants, and a real run in each environment
 	$(PYTEST) --tier release $(PYTEST_ARGS)
 
-test-nightly: test-setup ## run the tests that are long or need containers; NIGHT=N chooses a third of each long sweep
+test-nightly: test-setup ## run the tests that are long or need containers; NIGHT=N chooses a seventh of each long sweep
 	$(PYTEST) --tier nightly --night $(NIGHT) $(PYTEST_ARGS)
 
 # Exit code 5 means that these files have only quick tests.

@@ -31,14 +31,14 @@ def test_promise(): ...
 @pytest.mark.integration
 @pytest.mark.slow
 @pytest.mark.rotated
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(9))
 def test_sweep(seed): ...
 
 @given(strategies.integers())
 def test_law(number):
     print("drew", number)
 """
-SWEEP = [f"sweep[{seed}]" for seed in range(6)]
+SWEEP = [f"sweep[{seed}]" for seed in range(9)]
 
 HANGING = """
 import signal, threading, pytest
@@ -89,11 +89,12 @@ def test_each_test_is_in_one_tier(run_suite):
 
 
 @pytest.mark.slow
-def test_three_nights_cover_a_sweep_and_each_draws_new_examples(run_suite):
-    outputs = [run_suite(MARKED, "--tier=nightly", f"--night={night}") for night in (7, 8, 9)]
+@pytest.mark.rotated
+def test_a_week_covers_a_sweep_and_each_night_draws_new_examples(run_suite):
+    outputs = [run_suite(MARKED, "--tier=nightly", f"--night={night}") for night in range(10, 17)]
     passed = [name for output in outputs for name in list_tests("PASSED", output)]
-    assert sorted(passed) == ["law"] * 3 + SWEEP
-    assert len(set(map(list_examples, outputs))) == 3
+    assert sorted(passed) == ["law"] * 7 + SWEEP
+    assert len(set(map(list_examples, outputs))) == 7
 
 
 @pytest.mark.slow
@@ -113,6 +114,7 @@ def test_a_test_that_hangs_prints_its_stack_and_fails(run_suite):
 
 
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_forked_command_that_hangs_prints_its_stack_and_the_next_one_runs(tmp_path, capsys):
     (tmp_path / "stuck.py").write_text("import threading\nthreading.Event().wait()")
     with pytest.raises(subprocess.TimeoutExpired):

@@ -139,6 +139,7 @@ def test_heal_lists_the_custom_faults_that_it_cannot_undo(local, tmp_path):
     assert "not undone: the custom fault failpoint at n1, n2, n3" in output
 
 
+@pytest.mark.rotated
 def test_a_campaign_counts_custom_faults_and_all_includes_them(local, tmp_path):
     words = ["campaign", "--name", "c", "--system", ADAPTER, "--env", "local", "--nodes", 1, "--seeds", 1]
     words += ["--nemesis", "failpoint,restart:on=/set to T.ue,?/", "--nemesis", "all", "--interval", 2, "--rate", 50]

@@ -11,7 +11,7 @@ QUICK = "quick"
 TIERS = {"release": {"release"}, "nightly": {"slow", "docker"}, "integration": {"integration", "local"}, QUICK: set()}
 """The markers of each tier. A test belongs to the first of which it has one."""
 
-ROTATION_NIGHTS = 3
+ROTATION_NIGHTS = 7
 
 
 def find_tier(item: pytest.Item) -> str:

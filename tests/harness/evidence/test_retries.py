@@ -79,6 +79,7 @@ def list_retries(results):
 
 
 @pytest.mark.parametrize("bug", PROFILES)
+@pytest.mark.rotated
 def test_an_unfixed_point_is_retried_first_and_named_when_it_is_avoided(store):
     (point,) = (failure["point"] for failure in store.edit_failures())
     code, out, (retry, later) = store.run_campaign("next", "2..3")

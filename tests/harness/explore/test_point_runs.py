@@ -74,6 +74,7 @@ def test_a_scenario_crashes_a_node_at_a_point_and_the_failure_names_it(run):
         ("none", "kill:at=nothing", "unknown"),
     ],
 )
+@pytest.mark.rotated
 def test_a_trigger_injects_its_fault_at_the_point(run, bug, fault, verdict):
     results = run(bug, fault, 4)
     assert results["verdict"] == verdict, results["reason"]
@@ -134,6 +135,7 @@ def test_the_second_call_at_a_point_is_crashed_and_replayed(run, splitbrain, fau
     ],
     ids=["service", "first start", "before a write"],
 )
+@pytest.mark.rotated
 def test_a_point_whose_context_is_gone_is_tried_in_others_with_a_warning(run, wait):
     results = run("none", [wait, KILL])
     assert results["verdict"] == "valid", results["reason"]

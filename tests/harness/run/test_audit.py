@@ -167,6 +167,7 @@ def test_keys_that_slow_reads_leave_out_are_reported_and_do_not_fail_the_run(run
 @pytest.mark.local
 @pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "slow_node"), [(3, "n2"), (1, "n1")])
+@pytest.mark.rotated
 def test_the_converged_reads_of_a_slow_node_end_at_the_recovery_timeout(run_store, nodes, slow_node):
     options = {**REAL_NODES, "recovery_timeout": 4, "nodes": nodes, "scenario": restart(slow_node)}
     run = run_store("counter", "Eventual", ailment="slow-reads", **options, **SEVERAL_KEYS)

@@ -69,6 +69,7 @@ def test_no_data_stays_if_the_run_is_valid_or_the_user_wants_none(tmp_path, bug,
 
 
 @pytest.mark.docker
+@pytest.mark.rotated
 def test_the_crash_and_the_times_of_a_container_are_fetched(tmp_path):
     image = f"""
 class Contained(CrashingStore):

@@ -54,6 +54,7 @@ else:
     ],
     ids=["fallocate", "sync-and-repair", "rewrite"],
 )
+@pytest.mark.rotated
 def test_only_a_rewrite_saves_the_pages_of_a_failed_sync(tmp_path, kind, reaction, is_saved):
     require_layers("disk")
     server = OVERWRITER.format(reaction=reaction) + logged_register.SERVER

@@ -106,6 +106,7 @@ def test_a_file_that_the_guest_lacks_is_named_and_not_blamed_on_the_system(tmp_p
     assert f"{tmp_path}/plugin; add" in call(2, "run", "--env", "vm", *CALM, "--startup-timeout", 2)["reason"]
 
 
+@pytest.mark.rotated
 def test_a_crash_before_the_cluster_forms_may_be_the_fault_of_the_image(monkeypatch):
     monkeypatch.setenv("GUEST_ACTION", "nodes[0].run('kill -SEGV $(cut -d\" \" -f1 node.pid); sleep 1')")
     call(1, "run", "--env", "local", *CALM)

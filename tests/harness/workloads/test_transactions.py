@@ -78,6 +78,7 @@ def test_a_database_is_judged_by_what_it_promises(program, options, level, tmp_p
 
 @local
 @pytest.mark.slow
+@pytest.mark.rotated
 def test_a_database_that_breaks_its_promise_becomes_a_regression_test(tmp_path):
     (tmp_path / "lossy.py").write_text(SQLITE.read_text().replace("elements || ',' || excluded", "excluded"))
     checked(f"--system {tmp_path}/lossy.py --env local --nodes 1 --nemesis none --time-limit 2", tmp_path / "run", 1)
