@@ -10,7 +10,7 @@ from typing import Final, Literal
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
 
-Revision = Literal[2, 3, 4]
+Revision = Literal[2, 3, 4, 5]
 """The revisions that a test can store. One without a revision has the first."""
 
 FIRST: Final = 1
@@ -24,7 +24,10 @@ CLOSING_AUDIT: Final = 3
 RETIRED_KEYS: Final = 4
 """Keys are retired around faults (`workloads.retirement`), and every final phase has an audit."""
 
-LATEST: Final = RETIRED_KEYS
+REALISTIC_DATA: Final = 5
+"""Workloads delete data and vary its size, and `explore` preloads keys and has operators' actions."""
+
+LATEST: Final = REALISTIC_DATA
 
 
 def parse_revision(stated: object) -> int | None:
