@@ -15,11 +15,13 @@ from pathlib import PurePath
 
 from splitbrain.checkers.budget import Budget, BudgetExceededError, Meter, interruptible_by
 from splitbrain.checkers.history import History, Key, Operation
+from splitbrain.checkers.history.display import one_line
 from splitbrain.checkers.history.history import prefix_operations
 from splitbrain.checkers.history.phrases import describe_operation
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.linearizability.results import combine_results, format_invalid_reason
 from splitbrain.checkers.models import ILLEGAL, Illegal, Model, ModelError, State
+from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.replies.types import MistypedReply, ReplyTypes
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.checkers.violation import Violation
@@ -165,13 +167,17 @@ class TypedCheck:
         operation = reply.operation
         operations = self.history.operations
         where = f" ({PurePath(self.history.source).name}:{operation.line})" if operation.line else ""
+        sentence = f"{describe_operation(operation)}, but {reply.problem}: corrupt data"
+        if reply.is_damaged:
+            sentence = one_line(f"process {operation.process} found that {reply.problem}: a damaged value")
         violation = Violation(
             key=key,
             blocked=operation,
             states=(),
             prefix=prefix_operations(self._history_by_key[key].operations, operation.return_rank),
             window=(operation,),
-            sentence=f"{describe_operation(operation)}, but {reply.problem}: corrupt data{where}",
+            sentence=sentence + where,
+            anomaly=AnomalyName.DAMAGED_VALUE if reply.is_damaged else None,
             judge=_build_rejecting_model(operation, self.model),
             shortest=True,
             span=TimeSpan(operations[0].call_time or 0, operations[-1].call_time or 0),

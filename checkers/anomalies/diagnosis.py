@@ -29,14 +29,21 @@ from splitbrain.checkers.anomalies.missed_writes import (
     find_string_misses,
     is_grow_only,
 )
+from splitbrain.checkers.anomalies.resurrections import (
+    Resurrection,
+    find_register_resurrections,
+)
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.checkers.history import NEVER, Key, Operation
+from splitbrain.checkers.history.display import format_value
+from splitbrain.checkers.history.phrases import describe_operation
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import LABELS, AnomalyName
 from splitbrain.checkers.models.bank import sum_balances
 from splitbrain.checkers.models.hints import INSERTIONS, as_elements, find_duplicate
 from splitbrain.checkers.models.queue import QUEUES, starts_empty
-from splitbrain.checkers.models.register import cas_argument, is_update, value_after, values_by_version
+from splitbrain.checkers.models.register import cas_argument, is_erase, is_update, value_after, values_by_version
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.violation import Violation, ViolationSource
 
@@ -87,11 +94,16 @@ class Diagnoser:
 
         If either that name or the engine's label is a loss, the sentence is relabelled to agree with the name.
         """
-        name = self.keys[violation.key].diagnose(violation)
-        if name not in LABELS or (name not in LOSSES and violation.label not in LOSSES):
-            return replace(violation, anomaly=name)
+        if violation.anomaly is AnomalyName.DAMAGED_VALUE:  # the client has named it
+            return violation
+        anomalies = self.keys[violation.key]
+        name = anomalies.diagnose(violation)
         line = violation.blocked.line
         where = f" ({PurePath(self._history.source).name}:{line})" if line else ""
+        if sentence := anomalies.explain(violation):
+            return replace(violation, anomaly=name, label=None, sentence=sentence + where)
+        if name not in LABELS or (name not in LOSSES and violation.label not in LOSSES):
+            return replace(violation, anomaly=name)
         old_label = LABELS[violation.label] if violation.label else ""
         unlabelled = violation.sentence.removesuffix(where).removesuffix(old_label)
         return replace(violation, anomaly=name, label=name, sentence=unlabelled + LABELS[name] + where)
@@ -117,6 +129,10 @@ class KeyAnomalies:
     def diagnose(self, violation: Violation) -> AnomalyName | None:
         """Return the name of the anomaly that a violation on this key shows, or None if no name applies."""
         return None
+
+    def explain(self, violation: Violation) -> str:
+        """Return a sentence that is clearer than the engine's, or ""."""
+        return ""
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         """Return the remainder without the violation, and preferably without all others of its kind.
@@ -186,7 +202,29 @@ class _RegisterAnomalies(_ValueAnomalies):
 
     def _find_misses(self) -> Sequence[Miss]:
         ops, model = self.original
+        ops = [op for op in ops if is_update(op) or op.call_rank not in self._resurrections]
         return list(find_register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned))
+
+    @cached_property
+    def _resurrections(self) -> dict[int, Resurrection]:
+        """The erased values that were found again, by the call rank of the operation that found them."""
+        resurrections = find_register_resurrections(self.original.ops, self._initial)
+        return {resurrection.observer.call_rank: resurrection for resurrection in resurrections}
+
+    def _classify(self, op: Operation) -> AnomalyName | None:
+        if op.call_rank in self._resurrections:
+            return AnomalyName.RESURRECTED_VALUE
+        if self._is_unexpected(op) and describe_damage(value_after(op)) is not None:
+            return AnomalyName.DAMAGED_VALUE
+        return super()._classify(op)
+
+    def explain(self, violation: Violation) -> str:
+        resurrection = self._resurrections.get(violation.blocked.call_rank)
+        if resurrection is None:
+            return ""
+        value, erase, observer = resurrection
+        order = f"{describe_operation(observer)} after {describe_operation(erase)}"
+        return f"{order}, and nothing wrote {format_value(value)} in between: a resurrected value"
 
     def _is_unexpected(self, op: Operation) -> bool:
         is_read = op.returned and not is_update(op) and value_after(op) is not UNSET
@@ -202,6 +240,8 @@ class _RegisterAnomalies(_ValueAnomalies):
     def diagnose(self, violation: Violation) -> AnomalyName | None:
         """Name a lost write if the blocked operation is an update that ignores a write; else diagnose as usual."""
         blocked = violation.blocked
+        if blocked.call_rank in self._resurrections:
+            return AnomalyName.RESURRECTED_VALUE
         if is_update(blocked) and _ignores_a_write(blocked, self.original.ops, self._initial):
             return AnomalyName.LOST_WRITE
         return super().diagnose(violation)
@@ -232,16 +272,19 @@ class _RegisterAnomalies(_ValueAnomalies):
 def _ignores_a_write(update: Operation, ops: Sequence[Operation], initial: Hashable) -> bool:
     """Return whether the update shows a lost write.
 
-    It does if its version is no higher than that of a completed update, or if it is a cas that replaced a value which
-    had already been overwritten.
+    It does if its version is no higher than that of a completed update since the last erase, or if it is a cas that
+    replaced a value which had already been overwritten.
     """
     earlier = [op for op in ops if is_update(op) and op.return_rank < update.call_rank]
-    if update.version is not None and any(op.version is not None and op.version >= update.version for op in earlier):
+    last_erase = max((op.return_rank for op in ops if is_erase(op) and op.call_rank < update.return_rank), default=-1)
+    versions = [op.version for op in earlier if op.version is not None and op.call_rank > last_erase]
+    if update.version is not None and any(version >= update.version for version in versions):
         return True
     if update.f != "cas" or not earlier:
         return False
     expected = cas_argument(update)[0]
     sources = [op for op in ops if is_update(op) and value_after(op) == expected]
+    sources = [op for op in sources if not is_erase(op) or op.call_rank < update.return_rank]
     return (bool(sources) or expected == initial) and all(op.return_rank < earlier[-1].call_rank for op in sources)
 
 

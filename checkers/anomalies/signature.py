@@ -18,6 +18,7 @@ from splitbrain.checkers.history.display import READ_OPERATIONS, has_result
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.models.anomaly_names import AnomalyName
+from splitbrain.checkers.models.register import is_erase
 from splitbrain.checkers.models.validation import BuiltInStep
 from splitbrain.checkers.violation import Violation
 
@@ -26,6 +27,7 @@ MAX_ITEMS = 8
 UNEXPLAINED = "no order explains it"
 
 VERSION_GOES_BACK = "a version goes back"
+_CLEARER_THAN_VERSIONS = (AnomalyName.LOST_WRITE, AnomalyName.RESURRECTED_VALUE, AnomalyName.DAMAGED_VALUE)
 
 
 class BrokenRule(NamedTuple):
@@ -103,7 +105,9 @@ def find_violated_rule(violation: Violation) -> BrokenRule:
     blocked = violation.blocked
     kind = _describe_kind(blocked)
     model = violation.source.model if violation.source else None
-    if anomaly is not AnomalyName.LOST_WRITE and (rule := legacy_rule(violation).rule) != UNEXPLAINED:
+    # Versions say nothing if an erase may have restarted them.
+    compares_versions = anomaly not in _CLEARER_THAN_VERSIONS and not any(map(is_erase, violation.window))
+    if compares_versions and (rule := legacy_rule(violation).rule) != UNEXPLAINED:
         return BrokenRule(rule, kind)
     if anomaly is AnomalyName.STALE_READ and model is not None and model.datatype in VERSIONED_REGISTERS:
         return BrokenRule(VERSION_GOES_BACK, kind)

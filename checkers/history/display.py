@@ -121,6 +121,9 @@ def has_result(operation: Any) -> bool:  # noqa: ANN401 - as above
     return f in READ_OPERATIONS or (operation.result is not None and not (operation.echoed and f in ECHOING_OPERATIONS))
 
 
+ERASE = "erase"
+"""The operation that makes a register absent. It is checked as a write of null, after which versions may restart."""
+
 UPDATES = frozenset({"write", "put", "set", "add", "remove", "enqueue", "push", "append"})
 """Operations for which null is a meaningful argument."""
 

@@ -2,7 +2,7 @@
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.display import READ_OPERATIONS, UPDATES, format_value, has_result, one_line
+from splitbrain.checkers.history.display import ERASE, READ_OPERATIONS, UPDATES, format_value, has_result, one_line
 from splitbrain.checkers.history.operation import Operation
 
 PAST_TENSE = {
@@ -39,6 +39,8 @@ def _describe_success(op: Operation) -> str:
     """Return a past-tense phrase for a successful operation, such as "replaced 1 by 2"."""
     if op.recorded_as == "delete":
         return "deleted it"
+    if op.recorded_as == ERASE:
+        return "erased it"
     if op.recorded_as == "drain":
         return "drained it to the end" if op.result is None else f"drained {format_value(op.result)}"
     f = str(op.f)

@@ -11,6 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State
@@ -111,6 +112,8 @@ def _extend_model(model: Model, meanings: Mapping[str, str], model_names: Mappin
         update = Operation(
             f=model_names[op.f], value=value, status=op.status, version=op.version, actual=op.actual, call_time=0
         )
+        if op.f == ERASE:
+            update = replace(update, recorded_as=ERASE, version=None)
         if op.status == "ok" and meaning == STATUS and is_refusal(op.result):
             return state
         after = model.step(state, update)
@@ -126,12 +129,13 @@ def _extend_model(model: Model, meanings: Mapping[str, str], model_names: Mappin
         is_right = not isinstance(after, Illegal) and _is_right_result(model, meaning, op, state, after)
         return after if is_right else ILLEGAL
 
+    has_open_versions = model.versioned and ERASE in model_names
     return Model(
         model.name,
         model.initial,
         step,
         reads=frozenset(f for f, name in model_names.items() if name in model.reads),
-        reads_change_state=model.reads_change_state,
+        reads_change_state=model.reads_change_state or has_open_versions,
         observes=model.observes,
         per_key=True,
     )

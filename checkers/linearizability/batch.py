@@ -29,6 +29,7 @@ from splitbrain.checkers.linearizability.dispatch import (
     is_automatic,
     run_precheck,
 )
+from splitbrain.checkers.linearizability.register.erases import adapt_to_erases
 from splitbrain.checkers.linearizability.relevance import find_relevant_indexes
 from splitbrain.checkers.linearizability.witness import is_valid_columnar_witness
 from splitbrain.checkers.models import Model
@@ -54,7 +55,7 @@ class KeyDecisions:
     def _create_shared_search(self) -> "FrontierSearch | None":
         """Return one compiled search for all keys, or None unless the search is the first engine to try."""
         history = self._history
-        model = self._model
+        model = self._model if self._is_split else adapt_to_erases(self._model, history.operations)
         meter = self._meter
         if not history.columns.events or self._engine not in ("auto", "search"):
             return None
@@ -130,7 +131,7 @@ class KeyDecisions:
             return
         parts = self._history.by_key() if self._model.splits_keys else [self._history]
         for part in parts:
-            yield part, decide(part, self._model, self._engine, self._meter)
+            yield part, decide(part, adapt_to_erases(self._model, part.operations), self._engine, self._meter)
 
     def _iterate_shared_search(self, search: "FrontierSearch", first: int) -> Iterator[tuple[History, Decision]]:
         """Yield (history, decision) for each key from number `first` on; a rejected key first if time is short."""

@@ -18,6 +18,7 @@ from splitbrain.checkers.history.values import exact_key
 from splitbrain.checkers.linearizability.counterexample.search import is_confirmed
 from splitbrain.checkers.linearizability.decision import Answer
 from splitbrain.checkers.linearizability.dispatch import decide
+from splitbrain.checkers.linearizability.register.erases import adapt_to_erases
 from splitbrain.checkers.models import Illegal, Model, State, get
 from splitbrain.checkers.models.validation import wrap_model
 from splitbrain.checkers.result import Result
@@ -90,6 +91,7 @@ def _decide_effect(operations: list[Operation], model: Model, meter: Meter, if_r
     """Return "may" if the operations are linearizable, `if_rejected` if they are not, and otherwise "undecided"."""
     limited_meter = meter.part(steps=meter.at_most(MAX_STEPS_PER_OPERATION))
     history = History(operations, "part")
+    model = adapt_to_erases(model, operations)
     decision = decide(history, model, "auto", limited_meter)
     meter.spend(limited_meter.steps)
     if decision.answer is Answer.LINEARIZABLE:

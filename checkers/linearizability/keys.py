@@ -8,6 +8,7 @@ from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.linearizability.batch import KeyDecisions, verify_batch
 from splitbrain.checkers.linearizability.confirmation import verify_decision
 from splitbrain.checkers.linearizability.decision import Answer, Decision
+from splitbrain.checkers.linearizability.register.erases import adapt_to_erases
 from splitbrain.checkers.linearizability.results import combine_results
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.result import Result, Verdict
@@ -52,7 +53,8 @@ def _verify_each_key(
     for part, decision in decisions:
         may_time_out = decision.answer is Answer.NOT_LINEARIZABLE and meter.budget.seconds is not None
         with interruptible_by(meter.with_grace() if may_time_out else meter):
-            result = verify_decision(part, decision, model, engine, meter, meter.steps - steps_before, span)
+            adapted = adapt_to_erases(model, part.operations)
+            result = verify_decision(part, decision, adapted, engine, meter, meter.steps - steps_before, span)
         yield result
         steps_before = meter.steps
 

@@ -9,6 +9,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import READ_OPERATIONS
@@ -190,7 +191,7 @@ def _fits_register(ops: Operations) -> bool:
     Judges by a sample, and is also true if that has no writes, or writes collections.
     """
     sample = ops[:SAMPLE_SIZE]
-    read = _results(sample, "read")
+    read = [result for result in _read_results(sample) if describe_damage(result) is None]
     written = [op.value for op in sample if op.f == "write"]
     written += [value for op in sample if op.f == "cas" and isinstance(op.value, tuple) for value in op.value]
     return not written or any(map(_is_collection, written)) or not any(map(_is_collection, read))
@@ -276,7 +277,7 @@ def _results(ops: Operations, f: str) -> list[object]:
 
 
 def _read_results(ops: Operations) -> list[object]:
-    """Return the results of the successful reads of a set or a counter."""
+    """Return the results of the successful reads, including the final ones."""
     return _results(ops, "read") + _results(ops, FINAL_READ)
 
 

@@ -4,17 +4,22 @@ A version counts updates. A revision grows by any amount with each update, as st
 
 A read may report the version of the last update, or any later version that precedes the next update. The initial value
 has no version: a key that does not exist yet, or was deleted, may be reported with any version.
+
+After an `erase`, some stores count from the start, and others go on, with or without counting the erase. The next reply
+with a version shows where the count went on.
 """
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import itemgetter
+from typing import NamedTuple
 
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.history.operation import NEVER, Key, Operation
 from splitbrain.checkers.models.hints import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, Step, freeze_initial
@@ -24,7 +29,17 @@ WRITES = frozenset({"write"})
 READ_WRITE_CAS = frozenset({"read", "write", "cas"})
 RELAXED_NAME = "cas-register whose cas need not match"
 
+ERASED_VERSIONED_REGISTER = "erased-versioned-register"
+"""The data type of `versioned-register` for a key that is erased."""
+
 NO_VERSION = -1
+
+
+class VersionRange(NamedTuple):
+    """The versions that a register may have between an erase and the next reply with a version."""
+
+    lowest: int
+    highest: int
 
 
 def saw_mismatch(operation: Operation) -> bool:
@@ -41,6 +56,11 @@ def saw_mismatch(operation: Operation) -> bool:
 def is_update(operation: Operation) -> bool:
     """Return whether the operation writes a value if it takes effect."""
     return operation.f != "read" and operation.status != "fail"
+
+
+def is_erase(operation: Operation) -> bool:
+    """Return whether the operation is an erase that may have taken effect."""
+    return operation.recorded_as == ERASE and operation.status != "fail"
 
 
 def value_after(operation: Operation) -> State:
@@ -163,10 +183,23 @@ def _versioned_register_step(state: State, operation: Operation) -> State | Ille
     after = _cas_register_step(value, operation)
     if isinstance(after, Illegal):
         return ILLEGAL
+    if operation.recorded_as == ERASE or type(version) is VersionRange:
+        return _step_version_range(after, version, operation)
     if operation.f != "read" and operation.status != "fail":
         version += 1
     reported = operation.status != "info" and operation.version is not None
     return (after, version) if not reported or operation.version == version else ILLEGAL
+
+
+def _step_version_range(after: State, version: int | VersionRange, operation: Operation) -> State | Illegal:
+    """Return the state with the value `after`, for an erase or a register whose version an erase has left open."""
+    lowest, highest = version if isinstance(version, VersionRange) else (version, version)
+    if is_update(operation):
+        lowest = 0 if is_erase(operation) else lowest + 1
+        highest += 1
+    if operation.status == "info" or operation.version is None:
+        return after, VersionRange(lowest, highest)
+    return (after, operation.version) if lowest <= operation.version <= highest else ILLEGAL
 
 
 def values_by_version(operations: Iterable[Operation]) -> dict[int, State]:
@@ -215,6 +248,32 @@ def _gapped_step(state: State, operation: Operation) -> State | Illegal:
         return (operation.value, reported_version)
     old, new = cas_argument(operation)
     return (new, reported_version) if reported_version > version + 1 or value == old else ILLEGAL
+
+
+def erasable_gapped_register(initial: State) -> Model:
+    """Return a versioned register that allows for unrecorded writes, except directly after an erase."""
+    return Model(
+        "versioned-register with gaps",
+        (initial, 0),
+        _erasable_gapped_step,
+        operations=READ_WRITE_CAS,
+        observes=saw_mismatch,
+        reads_change_state=True,
+    )
+
+
+def _erasable_gapped_step(state: tuple[State, int], operation: Operation) -> State | Illegal:
+    value, version = state
+    if is_erase(operation):
+        return None, NO_VERSION
+    if version == NO_VERSION:
+        if _cas_register_step(None, operation) is ILLEGAL:
+            return ILLEGAL
+        return (value_after(operation), operation.version or 0) if is_update(operation) else state
+    if _saw_version(operation):
+        return _gapped_step(state, operation)
+    after = _relaxed_step(value, operation)
+    return ILLEGAL if after is ILLEGAL else (after, version)
 
 
 def cas_argument(operation: Operation) -> tuple[State, State]:
@@ -280,6 +339,11 @@ def binding_version(operation: Operation, start: State) -> int | None:
     return None if operation.status == "info" or value_after(operation) == start else operation.version
 
 
+def resets_revision(operation: Operation, start: State) -> bool:
+    """Return whether the operation may have deleted the key, which can reset its version."""
+    return is_update(operation) and (value_after(operation) == start or is_erase(operation))
+
+
 def _make_step(register_step: Step, start: State) -> Step:
     """Extend `register_step` to (value, version) states. Updates raise the version; writing `start` resets it."""
 
@@ -288,7 +352,7 @@ def _make_step(register_step: Step, start: State) -> Step:
         after = register_step(value, operation)
         if isinstance(after, Illegal):
             return ILLEGAL
-        if is_update(operation) and after == start:  # the key may have been deleted, which can reset its version
+        if resets_revision(operation, start):
             return after, NO_VERSION
         min_version = version + 1 if is_update(operation) else version
         reported = binding_version(operation, start)

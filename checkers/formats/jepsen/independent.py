@@ -171,7 +171,7 @@ def _split_value(event: Event) -> tuple[Key, object] | None:
         return None
     if event.f == "cas" and len(value) == 3:
         return value[0], value[1:]
-    if len(value) == 1 and (event.f == "delete" or (event.f in NO_ARGUMENT and event.type != "ok")):
+    if len(value) == 1 and (event.f in ("delete", "erase") or (event.f in NO_ARGUMENT and event.type != "ok")):
         return value[0], None
     return (value[0], value[1]) if len(value) == 2 else None
 

@@ -41,7 +41,7 @@ class EmptyMarker:
                 event.f == "cas"
                 or event.f in RETURNS_ONE_VALUE
                 or event.f in OVERWRITES
-                or event.f in ("delete", "del")
+                or event.f in ("delete", "del", "erase")
             ):
                 yield replace(event, value=self._erase(event.value), actual=self._erase(event.actual))
             else:

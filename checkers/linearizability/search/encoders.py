@@ -38,7 +38,17 @@ from splitbrain.checkers.models.kv import initial_string_of_key, visible_appends
 from splitbrain.checkers.models.lock import owner_of, reported_token
 from splitbrain.checkers.models.multi_register import parse_micro_ops
 from splitbrain.checkers.models.queue import Bag, priority_key, require_not_null
-from splitbrain.checkers.models.register import NO_VERSION, binding_version, is_update, value_after, values_by_version
+from splitbrain.checkers.models.register import (
+    ERASED_VERSIONED_REGISTER,
+    NO_VERSION,
+    VersionRange,
+    binding_version,
+    is_erase,
+    is_update,
+    resets_revision,
+    value_after,
+    values_by_version,
+)
 from splitbrain.checkers.models.set import parse_contains_result
 
 Program = Sequence[int]
@@ -113,6 +123,34 @@ def _encode_versioned_register(initial: tuple[State, int], kinds: Sequence[Opera
     return Encoding([0, initial[1]], programs, lambda vector: (plain.state(vector), vector[1]), table)
 
 
+def _encode_erased_versioned_register(initial: tuple[State, int], kinds: Sequence[Operation]) -> Encoding | None:
+    """Encode a register, its lowest possible version, and its highest, which is negated so that BELOW can test it.
+
+    Returns None if a version does not fit into a word.
+    """
+    if any(abs(op.version or 0) >> BITS for op in kinds):
+        return None
+    plain = _encode_register(initial[0], kinds)
+
+    def compile_operation(op: Operation, value_program: Program) -> Program:
+        program = [*value_program]
+        if is_update(op):
+            program += (ADD, 1, ALL_BITS, 1, ADD, 2, ALL_BITS, -1)
+        if is_erase(op):
+            program += (STORE, 1, ALL_BITS, 0)
+        if op.status != "info" and op.version is not None:
+            program += (BELOW, 1, ALL_BITS, op.version + 1, STORE, 1, ALL_BITS, op.version)
+            program += (BELOW, 2, ALL_BITS, -op.version + 1, STORE, 2, ALL_BITS, -op.version)
+        return program
+
+    def decode(vector: list[int]) -> State:
+        versions = VersionRange(vector[1], -vector[2])
+        return plain.state(vector), versions.lowest if versions.lowest == versions.highest else versions
+
+    programs = [*map(compile_operation, interruptible(kinds), plain.programs)]
+    return Encoding([0, initial[1], -initial[1]], programs, decode)
+
+
 def _encode_revision_register(initial: tuple[State, int], kinds: Sequence[Operation]) -> Encoding | None:
     """Encode a register, with a second word for its version.
 
@@ -125,7 +163,7 @@ def _encode_revision_register(initial: tuple[State, int], kinds: Sequence[Operat
     plain = _encode_register(initial[0], kinds)
 
     def compile_operation(op: Operation, value_program: Program) -> Program:
-        if is_update(op) and value_after(op) == start:
+        if resets_revision(op, start):
             return *value_program, STORE, 1, ALL_BITS, NO_VERSION
         if (seen := binding_version(op, start)) is None:
             return *value_program, ADD, 1, ALL_BITS, is_update(op)
@@ -369,6 +407,7 @@ def _encode_unordered_queue(initial: tuple[Bag, int], kinds: Sequence[Operation]
 ENCODERS: Mapping[str, Callable[[Any, Sequence[Operation]], Encoding | None]] = {
     "register": _encode_register,
     "versioned-register": _encode_versioned_register,
+    ERASED_VERSIONED_REGISTER: _encode_erased_versioned_register,
     "revision-register": _encode_revision_register,
     "mutex": _encode_mutex,
     "lock": _encode_lock,

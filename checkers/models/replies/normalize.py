@@ -10,6 +10,7 @@ from functools import cache
 from operator import attrgetter
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import check_deadline, interruptible
@@ -18,7 +19,7 @@ from splitbrain.checkers.history.columnar.arrays import gather
 from splitbrain.checkers.history.columnar.codes import INVOKE, NONE_CODE, OK, TYPE_BITS
 from splitbrain.checkers.history.columnar.columns import Columns
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
-from splitbrain.checkers.history.display import UPDATES
+from splitbrain.checkers.history.display import ERASE, UPDATES
 from splitbrain.checkers.history.operation import Operation, Process
 from splitbrain.checkers.history.values import FALSE, TRUE, Boolean
 from splitbrain.checkers.models.hooks import hooks_of
@@ -30,7 +31,7 @@ CONDITIONAL: Final = frozenset({"cas", "acquire", "release"})
 REFUSABLE: Final = UPDATES | CONDITIONAL | {"transfer"}
 """Operations that may return `false` to report that they had no effect."""
 MISSING_STRING: Final = ""
-DELETES: Final = frozenset({"delete", "del", "remove"})
+DELETES: Final = frozenset({"delete", "del", "remove", ERASE})
 REGISTER_SYNONYMS: Final = {"get": "read", "set": "write", "put": "write"}
 KV_SYNONYMS: Final = {"set": "put"}
 # For example FAILED, or the keyword :timeout.
@@ -72,6 +73,8 @@ def normalize_replies(
     if unknown & DELETES and model.operations & {"put", "write"} and "txn" not in model.operations:
         f = "put" if "put" in model.operations else "write"
         history = replace_operations(history, [_as_write(op, f) if op.f in DELETES else op for op in history])
+        if ERASE in unknown and f == "write":
+            history = replace_operations(history, [_treat_null_as_absent(op) for op in history])
     if not _may_need_normalizing(history.operations, model, drops_true=bool(acknowledged)):
         return history
     normalized = _mark_refusals_failed(list(history.operations), zero_may_refuse)
@@ -105,6 +108,16 @@ def _as_write(delete: Operation, f: str) -> Operation:
     if delete.status == "ok" and delete.result == FALSE:
         delete = replace(delete, status="fail", error="refused")
     return replace(delete, f=f, value=None, result=None, echoed=False, recorded_as="delete")
+
+
+def _treat_null_as_absent(op: Operation) -> Operation:
+    """Return an operation of a history with erases. A write of null is one, and an absent register has no version."""
+    if op.f == "write" and op.value is None:
+        return replace(op, recorded_as=ERASE, version=None)
+    if op.version is None:
+        return op
+    may_be_absent = op.result is None if op.f == "read" else op.status == "fail" and op.actual in (None, UNSET)
+    return replace(op, version=None) if may_be_absent else op
 
 
 def _rename(op: Operation, f: str) -> Operation:

@@ -14,12 +14,13 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
+from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.checkers.history import NEVER, History, Key, Operation
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.phrases import describe_operation
 from splitbrain.checkers.models.hooks import hooks_of
 from splitbrain.checkers.models.model import Model
-from splitbrain.checkers.models.schema import Field, Schema, type_of
+from splitbrain.checkers.models.schema import MAP, Field, Schema, type_of
 
 ADVICE = "convert it where it is recorded, and record errors as fail or info"
 NUMERAL = r"-?\d+(\.\d+)?"
@@ -28,13 +29,15 @@ NUMERAL = r"-?\d+(\.\d+)?"
 class MistypedReply(NamedTuple):
     """An operation, the mistyped value in its reply, and a clause that describes the problem.
 
-    `is_corrupt` is true if the system is to blame rather than the client.
+    `is_corrupt` is true if the system is to blame rather than the client. `is_damaged` is true if the client has said
+    so itself, with `mark_damaged`.
     """
 
     operation: Operation
     value: object
     problem: str
     is_corrupt: bool
+    is_damaged: bool = False
 
     def question(self, history: History) -> str:
         """Return the message for a check that cannot tell whether the client or the system is at fault."""
@@ -73,6 +76,11 @@ class ReplySurvey:
                 if name in self._written_types:
                     break
         return name in self._written_types
+
+    def find_damage(self, value: object) -> str | None:
+        """Return how a returned value is damaged, or None. If maps are written, no map is taken for such a mark."""
+        damage = describe_damage(value)
+        return None if damage is None or self.is_written(MAP) else damage
 
     @cached_property
     def evidence(self) -> _Evidence:
@@ -119,6 +127,9 @@ class ReplyTypes:
         for operation in operations:
             if (wrong := next(self._find_wrong_values(operation), None)) and self._model.is_relevant(operation):
                 field, value = wrong
+                if (damage := self._survey.find_damage(value)) is not None:
+                    yield MistypedReply(operation, value, damage, is_corrupt=True, is_damaged=True)
+                    continue
                 problem = self._describe_problem(field, value)
                 yield MistypedReply(operation, value, problem, self._is_corrupt(operation, field, value))
 
@@ -138,7 +149,7 @@ class ReplyTypes:
             return name not in field.types
         if _is_missing(field.f, value) or name in self._initial_types or self._survey.is_written(name):
             return False
-        return bool(self._survey.evidence.written)
+        return bool(self._survey.evidence.written) or describe_damage(value) is not None
 
     def _describe_problem(self, field: Field, value: object) -> str:
         """Return a clause that contrasts the value's type with the type that the model expects or that was written."""
