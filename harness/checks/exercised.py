@@ -14,6 +14,16 @@ PROFILE = "profile"
 LAYER = "layer"
 POINT = "point"
 
+DELETES = "deletes"
+SIZES = "sizes"
+ACTIONS = "actions"
+OMISSIONS = {
+    DELETES: "there were no deletes",
+    SIZES: "there were only small values",
+    ACTIONS: "there were no operators' actions, such as a compaction or a change of members",
+}
+"""What one run may well omit. A campaign warns if all of its runs do."""
+
 DAMAGE_WARNING = "damage"
 """The topic of the only warning that sends the reader to a node's log, so that a campaign must keep the log."""
 

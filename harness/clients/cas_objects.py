@@ -95,6 +95,15 @@ def _enqueue(values: object, value: object) -> tuple[object, None]:
     return append_element(values, value), None
 
 
+def _remove(values: object, value: object) -> tuple[object, None]:
+    """Return (the set without `value`, None). Raises `Definite` if it is not there, since the read may be stale."""
+    remaining = list(_require_valid(values, (), _is_list))
+    if value not in remaining:
+        raise Definite("the element was not found")
+    remaining.remove(value)
+    return remaining, None
+
+
 def _dequeue(values: object) -> tuple[object, object]:
     """Return (the remaining queue, its first value or None). A corrupt queue is returned as both."""
     if not values:
@@ -150,6 +159,7 @@ def _transfer(balances: object, source: str, target: str, amount: int) -> tuple[
 
 KEYED_TRANSITIONS: Mapping[str, Transition] = {
     "add": _enqueue,
+    "remove": _remove,
     "members": lambda members: (members, members or []),
     "enqueue": _enqueue,
     "dequeue": _dequeue,

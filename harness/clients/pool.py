@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.agent.processes.exec_supervisor import BoundedOutput
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import ClientCommand, Definite, Indefinite
+from splitbrain.harness.clients.deletes import find_offered_deletes
 from splitbrain.harness.clients.process import ClientGone, ClientProcess, Launch, build_variables
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.runtime import Connections, Node
@@ -165,6 +166,9 @@ class PooledClient:
 
     async def has_method(self, name: str) -> bool:
         return self._process is not None and name in self._process.operations
+
+    async def list_deletes(self) -> Collection[str]:
+        return find_offered_deletes(self._process.operations if self._process else ())
 
     async def call(self, operation: str, *arguments: object) -> object:
         async with self._lock:

@@ -11,7 +11,7 @@ import asyncio
 import sysconfig
 import traceback
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import Future
 from functools import partial
 from inspect import isawaitable, iscoroutine, iscoroutinefunction
@@ -22,6 +22,7 @@ import msgspec
 
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned, is_listed_as_definite
+from splitbrain.harness.clients.deletes import find_defined_deletes
 from splitbrain.harness.clients.threads import ClientLoops, ClientThread, Reply, ReplyTimer, TimedCoroutine
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.safety.escape import short
@@ -148,6 +149,9 @@ class UserClient:
 
     async def has_method(self, name: str) -> bool:
         return getattr(self._client, name, None) is not None
+
+    async def list_deletes(self) -> Collection[str]:
+        return find_defined_deletes(self._client)
 
     async def call(self, operation: str, *arguments: object) -> object:
         """Return the result of the user's method. The client is opened if needed, and closed on `Indefinite`.

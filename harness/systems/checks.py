@@ -30,6 +30,10 @@ _NAME_PATTERN = r"[A-Za-z][A-Za-z0-9_. -]{0,63}"
 
 _MAX_EXIT_STATUS = 255
 
+MIN_VALUE_BYTES = 16
+"""A string has to name the integer that it stands for."""
+_MAX_VALUE_BYTES = 1 << 24
+
 
 class Check:
     """A custom check of a whole run. It gets its own row in the results and its own failure signature.
@@ -70,6 +74,16 @@ class Check:
 def format_default_name(cls: type) -> str:
     """Return the name of a custom check or fault that sets none: `replicas-agree` for the class `ReplicasAgree`."""
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower().lstrip("_")
+
+
+def validate_data_attributes(system: str, max_value_bytes: object, can_delete: object) -> None:
+    """Raise `UsageError` for a wrong value. That of a property is validated once there is an instance."""
+    is_size = type(max_value_bytes) is int and MIN_VALUE_BYTES <= max_value_bytes <= _MAX_VALUE_BYTES
+    if not (is_size or max_value_bytes is None or isinstance(max_value_bytes, property)):
+        expected = f"an integer from {MIN_VALUE_BYTES} to {_MAX_VALUE_BYTES}"
+        raise UsageError(f"--system {system}: max_value_bytes must be {expected}, not {short(repr(max_value_bytes))}")
+    if isinstance(can_delete, str):  # even "no" would be true
+        raise UsageError(f"--system {system}: can_delete must be True or False, not {short(repr(can_delete))}")
 
 
 def accepts_arguments(cls: type, method: str, count: int) -> bool:

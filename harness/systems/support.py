@@ -8,7 +8,7 @@ from pathlib import Path
 from splitbrain.harness.clients.base import ClientCommand, split_command
 from splitbrain.harness.nodes.capabilities import Capability
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.checks import accepts_arguments
+from splitbrain.harness.systems.checks import accepts_arguments, validate_data_attributes
 
 MEMBER_METHODS = ADD, REMOVE = ("add_member", "remove_member")
 
@@ -64,6 +64,19 @@ def find_client_command(system: type[System], option: str | None = None) -> Clie
     if command and isinstance(command, str | list | tuple):
         return ClientCommand(split_command(command), str(Path(getfile(owner)).absolute().parent))
     return command if isinstance(command, ClientCommand) else None
+
+
+def find_max_value_bytes(system: System) -> int | None:
+    """Return the size of the largest value for the run's clients; None if they take integers. Raises `UsageError`."""
+    validate_data_attributes(system.name, system.max_value_bytes, system.can_delete)
+    own_names = set(vars(system))
+    for cls in type(system).__mro__:
+        if not cls.__module__.startswith(f"{__package__}."):
+            own_names.update(vars(cls))
+    has_own_client = system.client_process_pool is not None or not own_names.isdisjoint({"client", "open_client"})
+    if has_own_client and "max_value_bytes" not in own_names:
+        return None  # a built-in adapter speaks only for its own client
+    return system.max_value_bytes
 
 
 def _get_class(system: System | type[System]) -> type[System]:

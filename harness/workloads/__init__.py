@@ -16,6 +16,7 @@ WORKLOADS: OpenRegistry[Workload] = OpenRegistry(
     {
         "register": "splitbrain.harness.workloads.register:Register",
         "cas-register": "splitbrain.harness.workloads.register:CasRegister",
+        "eventual-register": "splitbrain.harness.workloads.register:EventualRegister",
         "set": "splitbrain.harness.workloads.set:Set",
         "set-full": "splitbrain.harness.workloads.set:SetFull",
         "queue": "splitbrain.harness.workloads.queue:Queue",

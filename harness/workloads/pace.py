@@ -107,8 +107,12 @@ class Pace(msgspec.Struct, frozen=True):
         `generator(key)` generates the operations on one key. Each key gets only a few hundred, which keeps its state
         small and is plenty, since a violation involves only a few operations.
         """
+        return self.staggered(self.spread(generator))
+
+    def spread(self, generator: Callable[[int], Generator]) -> Generator:
+        """Return the operations of `per_key`, without a limit on their rate."""
 
         def of_key(number: int) -> Generator:
             return Limit(OPERATIONS_PER_KEY, generator(self.first_key + number))
 
-        return self.staggered(PerKey(self.group, of_key))
+        return PerKey(self.group, of_key)

@@ -65,17 +65,23 @@ class KeyUse(Struct, frozen=True):
     read: str | None = "read"
     fears_doubt: bool = False
     """Whether an indeterminate update could explain the loss of a later one."""
+    max_operations: int = OPERATIONS_PER_KEY
 
 
 def retire_keys(pace: Pace, use: KeyUse) -> Generator:
     """Return an endless generator of operations on many keys, like `Pace.per_key`. It retires keys if the pace does."""
     if pace.disruptions is None:
         return pace.per_key(use.generator)
+    return pace.staggered(spread_over_keys(pace, use, count(pace.first_key)))
+
+
+def spread_over_keys(pace: Pace, use: KeyUse, numbers: Iterator[int]) -> Generator:
+    """Return the operations of `retire_keys` on keys that are taken from `numbers`, without a limit on their rate."""
+    assert pace.disruptions is not None
     threads = tuple(range(pace.workers))
     groups = tuple(threads[start : start + pace.group] for start in range(0, pace.workers, pace.group))
-    numbers = count(pace.first_key)
     generators = tuple(_GroupKeys(use, numbers, pace.disruptions, pace.updates_once) for _ in groups)
-    return pace.staggered(Divided(groups, generators))
+    return Divided(groups, generators)
 
 
 def choose_recent(keys: Sequence[int], random: Random) -> int:
@@ -122,7 +128,7 @@ class _GroupKeys:
         if not context.free:
             return PENDING, self
         self._follow_ledger()
-        if self._active.operations >= OPERATIONS_PER_KEY:
+        if self._active.operations >= self._use.max_operations:
             self._active = self._create_key(next(self._roles))
 
         operation, rest = _draw(self._active, context)

@@ -6,7 +6,7 @@ import io
 import os
 import pickle
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -122,13 +122,17 @@ class RemoteClient:
         self._number = number
         self._create = create
         self._is_created = False
+        self._deletes: Collection[str] = ()
 
     async def open(self) -> None:
         self._is_created = True
-        await self._process.call_own(AdapterSide.open_remote_client, self._number, self._create)
+        self._deletes = await self._process.call_own(AdapterSide.open_remote_client, self._number, self._create)
 
     async def has_method(self, name: str) -> bool:
         return await self._process.call_own(AdapterSide.has_client_method, self._number, name)
+
+    async def list_deletes(self) -> Collection[str]:
+        return self._deletes
 
     async def call(self, operation: str, *arguments: object) -> object:
         if not self._is_created:

@@ -13,12 +13,13 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 from splitbrain.harness.clients.base import Client, HasOptionalMethods
+from splitbrain.harness.clients.deletes import ask_for_deletes
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.real import network
 from splitbrain.harness.environments.real.runtime import AsyncioRuntime
@@ -115,9 +116,11 @@ class AdapterSide(AsyncioRuntime, Connections):
 
     # -- clients and faults
 
-    async def open_remote_client(self, number: int, create: Callable[[], Client]) -> None:
+    async def open_remote_client(self, number: int, create: Callable[[], Client]) -> Collection[str]:
+        """Open a client, and return its deletes. Another call for those would change the simulation."""
         client = self._clients[number] = create()
         await client.open()
+        return await ask_for_deletes(client)
 
     async def has_client_method(self, number: int, name: str) -> bool:
         client = self._clients[number]

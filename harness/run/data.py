@@ -1,0 +1,65 @@
+"""Decide what the data of a run is like: whether some of it is deleted, and how large its values are."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from splitbrain.harness.checks.exercised import DELETES, SIZES
+from splitbrain.harness.clients.deletes import ERASE, REMOVE
+from splitbrain.harness.clients.padding import Padding
+from splitbrain.harness.definition.revisions import REALISTIC_DATA
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.support import find_max_value_bytes
+from splitbrain.harness.workloads.base import Workload
+from splitbrain.harness.workloads.deletion import Deleting
+from splitbrain.harness.workloads.register import Register
+
+_DELETE_KINDS = frozenset({ERASE, REMOVE, "delete"})
+_REVISION_ADVICE = "use --nemesis explore, since other seeds of the simulated Raft keep their old histories"
+
+
+def create_workload(test: Test, system: System) -> Workload:
+    """Return a workload for the clients of one cluster. To check a history, `Test.new_workload` is enough."""
+    workload = test.new_workload()
+    if not (workload.varies_data and test.has_revision(REALISTIC_DATA)):
+        return workload
+    if isinstance(workload, Deleting):
+        workload.may_delete = bool(system.can_delete)
+    max_bytes = find_max_value_bytes(system)
+    if isinstance(workload, Register) and max_bytes is not None:
+        workload.padding = Padding(max_bytes)
+    return workload
+
+
+def get_padding(workload: Workload) -> Padding | None:
+    """Return how the workload varies the sizes of its values, if it does."""
+    return workload.padding if isinstance(workload, Register) else None
+
+
+def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> dict[str, str]:
+    """Return advice on what the run's data lacked, by topic. These `kinds` of operation have succeeded."""
+    workload = create_workload(test, system)
+    omissions = {}
+    if _DELETE_KINDS.isdisjoint(kinds):
+        omissions[DELETES] = _advise_on_deletes(test, system, workload)
+    if get_padding(workload) is None:
+        omissions[SIZES] = _advise_on_sizes(test, workload)
+    return omissions
+
+
+def _advise_on_deletes(test: Test, system: System, workload: Workload) -> str:
+    if not test.has_revision(REALISTIC_DATA):
+        return _REVISION_ADVICE
+    if not system.can_delete:
+        return "remove `can_delete` from the adapter or the Compose section"
+    advice = "give the client `erase(key)` for registers, or `remove(key, element)` for sets"
+    return advice if workload.varies_data else f"add the workload register or set, and {advice}"
+
+
+def _advise_on_sizes(test: Test, workload: Workload) -> str:
+    if not test.has_revision(REALISTIC_DATA):
+        return _REVISION_ADVICE
+    advice = "set `max_value_bytes` in the adapter or the Compose section if the client can store strings"
+    has_registers = isinstance(workload, Register) and workload.varies_data
+    return advice if has_registers else f"add the workload register, and {advice}"
