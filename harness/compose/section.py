@@ -48,6 +48,7 @@ def suggest_section(project: Project, client: Sequence[str]) -> str:
     if port != _UNKNOWN_PORT:
         lines.append(_mark_guess(other_ports))
     lines.append(f"  client: {format_list(client)}")
+    lines.append("  # max_value_bytes: 10000  # to test with strings of up to this size, instead of small integers")
     return "".join(f"{line}\n" for line in lines)
 
 

@@ -23,7 +23,7 @@ from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_ti
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.etcd_watch import Entry, Stream, WatchOptions, select_directory
-from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
 from splitbrain.harness.systems.faults import Fault, SkipFault
 from splitbrain.harness.systems.program import InstalledSystem
 from splitbrain.harness.systems.run_state import create_random
@@ -108,6 +108,7 @@ class Etcd(InstalledSystem):
         "elections": ("slow", "fast"),
         "compaction": ("never", "frequent"),  # it ends the streams that other bugs need
     }
+    max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "etcd"
     packages: ClassVar[Sequence[str]] = ("etcd-server",)
     has_leader = True
@@ -203,7 +204,7 @@ def _post(node: NodeLocation, method: str, answer: type[T], **request: object) -
 
 
 class EtcdClient:
-    """A client of one node. No register is ever deleted, so its version is the one that etcd counts for its key."""
+    """A client of one node. A register's version is the one that etcd counts since its key was created."""
 
     def __init__(
         self,
@@ -235,6 +236,9 @@ class EtcdClient:
         unwritten = {"target": "VERSION", "version": 0}
         same = {"target": "VALUE", "value": json.encode(old)}
         return self._update(key, new, {"key": json.encode(key), **(unwritten if old is None else same)})
+
+    def erase(self, key: object) -> None:
+        self.post("kv/deleterange", _Reply, key=json.encode(key))
 
     def transact(self, steps: values.Steps) -> values.Steps | bool:
         """Read all keys atomically, then write unless a guarded key has changed.

@@ -27,7 +27,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
 from splitbrain.harness.systems.program import InstalledSystem
 
 if TYPE_CHECKING:
@@ -94,6 +94,7 @@ class Nats(InstalledSystem):
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"blocks": ("small",), "padding": ("300", "1000")}
     exclude_faults = ("disk",)
+    max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "nats-server"
     packages: ClassVar[Sequence[str]] = ("nats-server",)
     libraries: ClassVar[Sequence[str]] = ("nats",)
@@ -228,6 +229,9 @@ class NatsClient:
             return True
         raise Definite(cas_objects.CONTENDED)
 
+    async def erase(self, key: object) -> None:
+        await (await self._open_bucket()).delete(str(key))
+
     async def append(self, key: object, value: object) -> int:
         """Publish the value to the log's subject, and return its sequence number in the stream."""
         return (await (await self._open()).publish(f"{_LOG_PREFIX}{key}", json.encode(value) + self._padding)).seq
@@ -291,7 +295,11 @@ class NatsClient:
         This reads the bucket's stream, because `KeyValue.get` reports every error with status 404 as a missing key.
         """
         message = await self._get_message(_STREAM, f"{_SUBJECT_PREFIX}{key}")
-        return (b"null", 0) if message is None else (message.data or b"", message.seq or 0)
+        if message is None:
+            return b"null", 0
+        if (message.headers or {}).get("KV-Operation") == "DEL":  # a tombstone
+            return b"null", message.seq or 0
+        return message.data or b"", message.seq or 0
 
     async def _get_message(self, stream: str, subject: str, first: int | None = None) -> RawStreamMsg | None:
         """Return the subject's last message, or its next one from the sequence number `first`; None if there is none.

@@ -22,7 +22,7 @@ from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
-from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
 from splitbrain.harness.systems.program import InstalledSystem
 
 _ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
@@ -95,6 +95,7 @@ class PostgreSQL(InstalledSystem):
         "checkpoints": ("rare", "frequent"),
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"checkpoints": ("frequent",)}
+    max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "postgres"
     packages: ClassVar[Sequence[str]] = ("postgresql",)
     has_leader = True
@@ -194,6 +195,9 @@ class PostgresClient:
             statement = f"{update} WHERE key = {_sql_literal(key)} AND value = {_sql_literal(old)}"
         rows = self._writes.query(f"{statement} RETURNING version")
         return Versioned(new, int(rows[0][0])) if rows else False
+
+    def erase(self, key: object) -> None:
+        self._writes.query(f"DELETE FROM registers WHERE key = {_sql_literal(key)}")
 
     def transact(self, steps: values.Steps) -> values.Steps | bool:
         """Run the steps in one SQL transaction. Return them with their results, or False if a conflict aborted it.

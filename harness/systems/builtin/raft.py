@@ -14,7 +14,7 @@ The total is constant only if transactions are atomic, including those that fail
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from random import Random
 from types import MappingProxyType
 from typing import Any, Final
@@ -25,6 +25,7 @@ from msgspec import UNSET, UnsetType
 from splitbrain.harness.clients import cas_objects
 from splitbrain.harness.clients.base import COUNTED, Client, Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.clients.cas_objects import CONTENDED, MAX_CAS_ATTEMPTS
+from splitbrain.harness.clients.deletes import find_defined_deletes
 from splitbrain.harness.nodes.location import NodeLocation, member_node
 from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed, Connection, Connections, Node
 from splitbrain.harness.systems.base import NodeStatus, Problem, System
@@ -35,7 +36,7 @@ from splitbrain.harness.systems.builtin.raft_tuning import (
     random_tuning,
 )
 from splitbrain.harness.systems.builtin.values import WORKLOADS, transact_with_cas
-from splitbrain.harness.systems.checks import HasCaveats
+from splitbrain.harness.systems.checks import MIN_VALUE_BYTES, HasCaveats
 from splitbrain.raft_impl.mutants import MUTANTS
 
 _MAX_HOPS: Final = 4
@@ -58,6 +59,9 @@ _MAX_LEASE_STEP_MS: Final = 15
 """A lease ends 60 ms before any election can begin. Rounding to ticks takes up to 20 ms of that, and two steps may add
 up, since a clock steps back when its fault ends. For the same reason no wrong rate is safe: the error accumulates.
 """
+
+_MAX_VALUE_BYTES: Final = 5000
+"""More than a page. With stress settings, every few entries cause a snapshot of all values."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -229,6 +233,12 @@ class Raft(System, HasCaveats):
         )
 
     @property
+    def max_value_bytes(self) -> int:  # type: ignore[override]
+        """A value is no larger than a chunk, or a snapshot in tiny chunks would take thousands of round trips."""
+        chunk_bytes = int(self.tuning.get("chunk_bytes", _MAX_VALUE_BYTES))
+        return max(MIN_VALUE_BYTES, min(chunk_bytes, _MAX_VALUE_BYTES))
+
+    @property
     def stall_limit_s(self) -> float | None:
         """How long clients may fail while no fault is active; None if the nodes are tuned to lag behind."""
         return None if self.tuning.get("apply_per_tick") else max(5.0, 8 * self.election_ms / 1000)
@@ -284,6 +294,9 @@ class RaftClient(Client):
             raise Definite("no session: the answer names none")
         self._session = reply.session
 
+    async def list_deletes(self) -> Collection[str]:
+        return find_defined_deletes(self)
+
     async def call(self, operation: str, *arguments: object) -> object:
         """Dispatch to the bank, to an object that is built on `read` and `cas`, or to the method of that name."""
         if operation in ("transfer", "balances"):
@@ -312,6 +325,10 @@ class RaftClient(Client):
         request = _Request(op="cas", key=str(key), old=old, new=new, session=session, sequence=sequence)
         reply = await self.request(request)
         return Versioned(new, reply.version) if reply.ok else Mismatch(reply.value, reply.version)
+
+    async def erase(self, key: object) -> None:
+        """Write null, which is what an absent register holds. The version goes on counting."""
+        await self.write(key, None)
 
     async def transact(self, steps: Steps) -> Steps | bool:
         """Execute the steps atomically. Return them with their results, or False if a list changed concurrently."""

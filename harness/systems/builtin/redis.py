@@ -19,7 +19,7 @@ from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
-from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
 from splitbrain.harness.systems.program import InstalledSystem
 
 _SENTINEL = """
@@ -58,6 +58,7 @@ class Redis(InstalledSystem):
         "rewrites": ("rare", "frequent"),
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"rewrites": ("frequent",)}
+    max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "redis-server"
     packages: ClassVar[Sequence[str]] = ("redis-server",)
     has_leader = True
@@ -149,6 +150,9 @@ class RedisClient:
         actual = self._connect_to_primary().execute("EVAL", _CAS, 1, key, expected, json.encode(new))
         # Compare bytes, as the script did. In Python, True equals 1, and a tuple never equals a list.
         return actual == expected or Mismatch(decode_stored(actual))
+
+    def erase(self, key: object) -> None:
+        self._connect_to_primary().execute("DEL", key)
 
     def transact(self, steps: values.Steps) -> values.Steps:
         """Run the steps between MULTI and EXEC, and return them with the results of their reads.

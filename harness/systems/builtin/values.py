@@ -14,6 +14,8 @@ from splitbrain.harness.clients.base import Definite, Indefinite
 from splitbrain.harness.clients.cas_objects import append_element
 
 WORKLOADS = ("list-append", "rw-register")
+MAX_VALUE_BYTES = 20_000
+"""More than two pages of each built-in database. Larger values would mostly test how fast the machine is."""
 Steps = Sequence[Sequence[Any]]
 
 

@@ -21,7 +21,7 @@ from splitbrain.harness.clients.base import COUNTED, Definite, Mismatch, Version
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_timeout_s
 from splitbrain.harness.systems.base import NodeStatus
-from splitbrain.harness.systems.builtin.values import decode_stored
+from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
 from splitbrain.harness.systems.checks import HasCaveats
 from splitbrain.harness.systems.program import InstalledSystem
 
@@ -56,6 +56,7 @@ class ZooKeeper(InstalledSystem, HasCaveats):
         "snapshots": ("rare", "frequent"),
     }
     stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"snapshots": ("frequent",)}
+    max_value_bytes: ClassVar[int | None] = MAX_VALUE_BYTES
     program_name = "zookeeper.jar"
     packages: ClassVar[Sequence[str]] = ("zookeeper",)
     libraries: ClassVar[Sequence[str]] = ("kazoo",)
@@ -142,7 +143,7 @@ def _query_leader_epoch(node: NodeLocation, timeout_s: float) -> int | None:
 
 
 class ZooKeeperClient:
-    """A client of one server. No znode is ever deleted, so its version counts the updates since its creation."""
+    """A client of one server. A register's version counts the updates since its znode was created."""
 
     def __init__(self, node: NodeLocation, *, syncs: bool, timeout_s: float = SOCKET_TIMEOUT_S) -> None:
         from kazoo.client import KazooClient
@@ -183,6 +184,9 @@ class ZooKeeperClient:
             if written := self._replace(key, new, version - 1) if version else self._create(key, new):
                 return written
         raise Definite(cas_objects.CONTENDED)
+
+    def erase(self, key: object) -> None:
+        _wait_for_result(self._client.delete_async(_path(key)), self._timeout_s)
 
     def _create(self, key: object, value: object) -> Versioned | None:
         """Create the key's znode, and return the value with its version; None if the znode exists already."""
