@@ -7,12 +7,13 @@ whatever a step needs from those is extracted here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from inspect import isawaitable, iscoroutine
 from typing import NamedTuple
 
 from splitbrain.harness.clients.base import Blocking, Client, Definite, Indefinite
+from splitbrain.harness.clients.deletes import ask_for_deletes
 from splitbrain.harness.clients.wrapper import UserClient, is_timeout
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.real.tasks import run_in_thread
@@ -63,6 +64,9 @@ class DiagnosedClient:
     async def open(self) -> None:
         with _attach_cause(self._system):
             await self._client.open()
+
+    async def list_deletes(self) -> Collection[str]:
+        return await ask_for_deletes(self._client)
 
     async def call(self, operation: str, *arguments: object) -> object:
         with _attach_cause(self._system):

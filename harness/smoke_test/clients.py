@@ -7,9 +7,11 @@ from itertools import pairwise
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History
+from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import count_overlaps, is_timeout_error
 from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
+from splitbrain.harness.clients.deletes import ERASE
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
@@ -41,7 +43,12 @@ async def check_write(fixture: Fixture) -> str:
     """
     key = fixture.new_key()
     began_ns = fixture.environment.now_ns()
-    answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
+    try:
+        answer = await fixture.call(fixture.test.nodes[0], "write", key, 1)
+    except StepFailed as failure:
+        if fixture.padding is None:
+            raise
+        raise StepFailed(f"{failure}; note that with `max_value_bytes`, values are strings") from failure
     took_s = (fixture.environment.now_ns() - began_ns) / 1e9
     limit_s = fixture.test.operation_timeout_s
     if answer is False:
@@ -60,11 +67,12 @@ async def check_read_back(fixture: Fixture) -> str:
     key = fixture.new_key()
     nodes = fixture.test.nodes
     value = 0
-    for number in range(_ROUNDS * len(nodes)):
+    rounds = 1 if fixture.may_lag else _ROUNDS
+    for number in range(rounds * len(nodes)):
         writer = nodes[number % len(nodes)]
         value = value + 1
         written = await fixture.call(writer, "write", key, value)
-        answers = {reader: await fixture.call(reader, "read", key) for reader in nodes}
+        answers = {reader: await fixture.read_register(reader, key, value) for reader in nodes}
         for reader, answer in answers.items():
             if (actual := without_version(answer)) != value or type(actual) is not int:
                 raise StepFailed(await _diagnose_wrong_read(fixture, key, value, writer, reader, actual))
@@ -82,9 +90,14 @@ async def _diagnose_wrong_read(
     returned = short_repr(actual)
     if actual is not None and type(actual) is not int:
         return f"`read` returned {returned} instead of {value}; return values exactly as they were written"
+    if fixture.system.promised_consistency == EVENTUAL and not fixture.may_lag:
+        hint = f"{fixture.workload.name} allows no stale reads, so list eventual-register in `workloads` instead"
+        return f"`read` on {reader} returned {returned} after a `write` of {value}; {hint}"
     if reader == writer:
         return f"`read` returned {returned} after a `write` of {value}; does `write` return before it is done?"
     problem = f"`read` on {reader} returned {returned} after a `write` of {value} on {writer}"
+    if fixture.may_lag:
+        return f"{problem}, and did not catch up; join the nodes in `command` or `form`, or use --nodes 1"
     await fixture.environment.sleep(_REREAD_DELAY_S)
     if without_version(await fixture.call(reader, "read", key)) == value:
         return f"{problem}, and the right value later; `write` returns too early, or `read` uses a stale replica"
@@ -114,6 +127,8 @@ async def check_versions(fixture: Fixture) -> str:
 
     Raises `NotApplicable` if clients return no versions.
     """
+    if fixture.test.consistency == EVENTUAL:
+        raise NotApplicable("versions are not checked under eventual consistency")
     versions = fixture.versions
     if not versions or set(versions) == {None}:
         raise NotApplicable("clients return no versions; returning `Versioned(value, version)` finds more violations")
@@ -197,8 +212,8 @@ async def check_errors(fixture: Fixture) -> str:
         return await _check_workload_errors(fixture)
     await environment.on_all(environment.nodes, fixture.cluster.kill)
     raised = []
-    for method, arguments in (("read", ()), ("write", (1,)), ("cas", (None, 1))):
-        if method not in WORKLOADS.find(fixture.test.workload).calls:
+    for method, arguments in (("read", ()), ("write", (1,)), ("cas", (None, 1)), (ERASE, ())):
+        if method not in {*fixture.workload.calls, *fixture.deletes}:
             continue
         try:
             answer = await fixture.call_unchecked(fixture.test.nodes[0], method, fixture.new_key(), *arguments)

@@ -7,17 +7,22 @@ from functools import partial
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.clients.base import Client, Definite, Indefinite, Versioned
+from splitbrain.harness.clients.padding import PaddedClient
 from splitbrain.harness.clients.wrapper import UnrecordableResult
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.timeouts import describe_setting
+from splitbrain.harness.run.data import create_workload, get_padding
 from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
 from splitbrain.harness.smoke_test.errors import StepFailed
+from splitbrain.harness.workloads.auditable import Auditable
 
 _CALL_MARGIN_S = 2.0
 """How much longer than in a run a call may take, so that the `write` step can say how slow it is."""
+
+_POLL_S = 0.05
 
 _FIRST_KEY = 1_000_000
 """Lower keys are reserved for the `compete` step."""
@@ -42,6 +47,12 @@ class Fixture:
         self.environment = environment = cluster.environment
         self.run_concurrent_clients = compete
         self.call_timeout_s = test.operation_timeout_s + _CALL_MARGIN_S
+        self.workload = create_workload(test, self.system)
+        self.padding = get_padding(self.workload)
+        self.may_lag = isinstance(self.workload, Auditable) and self.workload.expect_updates([]) is not None
+        """Whether the workload allows stale reads."""
+        self.deletes: set[str] = set()
+        """The client's methods that a run would call to delete."""
         self.ready_ns = 0
         """When the cluster began to serve."""
         self.versions: list[object] = []
@@ -72,6 +83,25 @@ class Fixture:
         except (Definite, Indefinite, UsageError) as error:
             raise StepFailed(f"`{method}` {self.describe_error(error)}") from error
 
+    async def read_until(self, node: Node, method: str, key: int, is_expected: Callable[[object], bool]) -> object:
+        """Return the answer to a read. If that may be stale, repeat it for as long as a run would."""
+        limit_s = max(self.test.recovery_limit_s, self.system.convergence_s) if self.may_lag else 0
+        deadline_ns = self.environment.now_ns() + int(limit_s * 1e9)
+        while True:
+            answer = await self.call(node, method, key)
+            if is_expected(without_version(answer)) or self.environment.now_ns() >= deadline_ns:
+                return answer
+            await self.environment.sleep(_POLL_S)
+
+    async def read_register(self, node: Node, key: int, expected: object) -> object:
+        """Return the answer of `read`, once the node has had the time to get the expected value."""
+        # Waiting does not help a value of the wrong type.
+        return await self.read_until(node, "read", key, lambda value: value == expected or not _could_be_stale(value))
+
+    async def read_value(self, node: Node, key: int, expected: object) -> object:
+        """Like `read_register`, but without the version."""
+        return without_version(await self.read_register(node, key, expected))
+
     async def call_unchecked(self, node: Node, method: str, *arguments: object) -> object:
         """Call a method of the node's client, and let its errors propagate."""
         return await (await self.client(node)).call(method, *arguments)
@@ -85,7 +115,8 @@ class Fixture:
 
     def create_client(self, node: Node, timeout_s: float) -> Client:
         """Return a new, unopened client, whose errors `describe_error` can explain."""
-        return self.environment.create_client(partial(DiagnosedClient, self.system), node, timeout_s)
+        client = self.environment.create_client(partial(DiagnosedClient, self.system), node, timeout_s)
+        return client if self.padding is None else PaddedClient(client, self.padding)
 
     def close(self) -> None:
         """Close all open clients."""
@@ -103,6 +134,10 @@ class Fixture:
             hint = f"set timeouts on its connections, or raise {describe_setting('operation_timeout')}"
             return f"did not return within {limit_s or self.call_timeout_s:g} s; {hint}"
         return f"raised {error}{get_cause(error).location}"
+
+
+def _could_be_stale(value: object) -> bool:
+    return value is None or type(value) is int
 
 
 def without_version(answer: object) -> object:

@@ -6,7 +6,7 @@ from splitbrain.harness.cluster.membership import SingleMembers
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, short_repr
-from splitbrain.harness.smoke_test.cluster import Fixture, without_version
+from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed
 from splitbrain.harness.smoke_test.nodes import require_recovery, retry_until_served
 from splitbrain.harness.systems.base import System
@@ -75,7 +75,7 @@ async def check_membership(fixture: Fixture) -> str:
     fixture.close()  # the connections to the old member are broken
     if fixture.last_written is not None:
         key, value = fixture.last_written
-        actual = without_version(await retry_until_served(fixture, lambda: fixture.call(node, "read", key)))
+        actual = await retry_until_served(fixture, lambda: fixture.read_value(node, key, value))
         if actual != value:
             raise StepFailed(f"the new member on {node} read {short_repr(actual)} instead of {value}; has it joined?")
     return f"{node} was removed, and joined again without its data"

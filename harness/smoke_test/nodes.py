@@ -21,7 +21,7 @@ from splitbrain.harness.environments.local.environment import LocalEnvironment
 from splitbrain.harness.environments.stray_data import StrayDataSearch
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import PROGRAMMING_ERRORS, query_status, short_repr
-from splitbrain.harness.smoke_test.cluster import Fixture, without_version
+from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.systems.commands import find_configured_paths
@@ -181,7 +181,7 @@ async def check_kill(fixture: Fixture) -> str:
     if fixture.last_written is None:
         return f"{node} was killed and restarted"
     key, value = fixture.last_written
-    actual = without_version(await retry_until_served(fixture, lambda: fixture.call(node, "read", key)))
+    actual = await retry_until_served(fixture, lambda: fixture.read_value(node, key, value))
     if actual != value:
         loss = f"after {node} was killed and restarted, `read` returned {short_repr(actual)} instead of {value}"
         home = "a volume" if isinstance(environment, Deployment) else "`node.data`"

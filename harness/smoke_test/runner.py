@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
+from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.clients.wrapper import BrokenClients
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
@@ -26,7 +27,7 @@ from splitbrain.harness.run.final_operations import FinalOperations
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, start_nodes
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.smoke_test import clients, members, nodes
+from splitbrain.harness.smoke_test import clients, data, members, nodes
 from splitbrain.harness.smoke_test.cluster import Fixture
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
@@ -78,6 +79,9 @@ STEPS = (
     Step("read back", clients.check_read_back, ("read", "write"), frozenset({"read", "write"})),
     Step("cas", clients.check_cas, ("read",), frozenset({"read", "cas"})),
     Step("versions", clients.check_versions, ("read back",), frozenset({"read", "write"})),
+    Step("sizes", data.check_sizes, ("read back",), frozenset({"read", "write"})),
+    Step("erase", data.check_erase, ("read back",), frozenset({"read", "write"})),
+    Step("remove", data.check_remove, ("start",), frozenset({"add", "members"})),
     Step("compete", clients.check_concurrent_clients, ("start", "read", "write")),
     Step("data", nodes.check_data, ("start",)),
     Step("close", clients.check_close, ("start",)),
@@ -183,6 +187,8 @@ class SmokeTest:
         unserved = await final_operations.request_all_keys(deadline_ns)
         if not unserved:
             await final_operations.catch_up(test.recovery_limit_s, len(session.cluster.exits.seen))
+            if test.consistency == EVENTUAL:
+                await final_operations.read_converged(limit_s=None)
         for worker in workers:
             worker.close()
         return session.recorder.events()
