@@ -157,6 +157,13 @@ def replace_file(path: Path, content: bytes) -> None:
         raise
 
 
+def save_keeping_time(path: Path, content: msgspec.Struct) -> None:
+    """Replace a file of a run. It keeps its time, from which listings take the run's length."""
+    written_s = path.stat().st_mtime
+    save(path, content)
+    os.utime(path, (written_s, written_s))
+
+
 def sync(*paths: Path) -> None:
     """Flush files and directories to disk, so that they survive a power cut. A new name needs its directory flushed.
 

@@ -38,25 +38,31 @@ def summarize_audit(test: Test, workload: Workload, final: Iterable[Event]) -> A
     successes = defaultdict[str, set[Node]](set)
     auditable = workload if isinstance(workload, Auditable) and workload.is_auditable else None
     for event in final:
-        # Without reads, a refusal is a look at the key too: it tells that the lock is held.
-        is_telling_refusal = auditable is not None and auditable.read_kind is None and is_answer(event)
-        if event.type != "ok" and not is_telling_refusal:
+        if not is_answer(event) or (auditable is None and event.type != "ok"):
             continue
         node = test.find_node(event.process)
         if auditable is None:
             keys[node].add(event.key)
             successes[event.f].add(node)
             continue
-        kind = auditable.find_kind(event)
-        if auditable.read_kind in (kind, None):
-            keys[node].update(auditable.find_keys(event))
+        keys[node].update(list_read_keys(auditable, event))
         if auditable.shows_success(event):
-            successes[kind].add(node)
+            successes[auditable.find_kind(event)].add(node)
     return Audit(
         keys=len(set[Key]().union(*keys.values())),
         keys_by_node={node: len(keys[node]) for node in test.nodes},
         successes={kind: sorted(successes[kind], key=test.nodes.index) for kind in sorted(successes)},
     )
+
+
+def list_read_keys(workload: Auditable, event: Event) -> Sequence[Key]:
+    """Return the keys whose state the event shows."""
+    if workload.read_kind is None:
+        # Without reads, a refusal is a look at the key too: it tells that the lock is held.
+        is_look = is_answer(event)
+    else:
+        is_look = event.type == "ok" and workload.find_kind(event) == workload.read_kind
+    return workload.find_keys(event) if is_look else ()
 
 
 def describe_audit(audit: Audit) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence, Set
 from pathlib import Path
 
 import msgspec
@@ -49,6 +49,14 @@ class Lag(msgspec.Struct, frozen=True):
     shows_in_history: bool
 
 
+class Preload(msgspec.Struct):
+    """The indexes of the events of a preload, its acknowledged `keys`, and how many the latest final phase has read."""
+
+    span: range
+    keys: Set[Key]
+    read_count: int = 0
+
+
 class RunObservations(msgspec.Struct):
     """The observations of a run that are not in its history.
 
@@ -58,7 +66,8 @@ class RunObservations(msgspec.Struct):
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
     - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
     - `successes`: where each kind of operation has succeeded; None without audits.
-    - `probe_spans`: the indexes of the events of probes.
+    - `probe_spans`: the indexes of the events of probes and of the `preload`.
+    - `without_final_reads`: the replicas that had to show that they have converged, but stopped answering.
     - `untoured_keys`, `untoured_nodes`: the keys for which `run.tour` had no time, and the nodes that it had to skip.
     - `audit`: what the last final phase looked at. `lag` and `replica_difference` are what it saw of the replicas.
     - `skipped`: the faults that could not be injected here, with the reasons.
@@ -98,6 +107,8 @@ class RunObservations(msgspec.Struct):
     final_end_ns: int = 0
     successes: SuccessTable | None = None
     probe_spans: list[range] = []
+    preload: Preload | None = None
+    without_final_reads: Sequence[Node] = ()
     untoured_keys: set[Key] = set()
     untoured_nodes: set[str] = set()
     audit: Audit | None = None

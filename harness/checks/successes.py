@@ -64,6 +64,10 @@ class SuccessTable:
             else:
                 self._note_completion(event)
 
+    def skip(self, count: int) -> None:
+        """Ignore the next events, which are whole operations."""
+        self.length += count
+
     def note_calm(self) -> None:
         """Note that the cluster is healthy and undisturbed, from now until the next fault."""
         self._periods = {}

@@ -36,6 +36,7 @@ MAX_NODES: Final = 1000
 MAX_WORKERS: Final = 100_000
 MAX_RATE: Final = 1e6
 MAX_SECONDS: Final = 1e7
+MAX_PRELOAD: Final = 10_000_000
 MIN_INTERVAL_S: Final = 1e-3
 
 MIXED: Final = "mixed"
@@ -259,6 +260,15 @@ class OptionalSettings:
             "A program in any language, with its arguments, that replaces the system's client",
             parse=split_command,
             is_sensitive=True,
+        ),
+    ]
+    preload: Annotated[
+        int | UnsetType,
+        Option(
+            "Number of keys to write before the first fault; all are read at the end. By default none, except in "
+            "some runs of explore",
+            minimum=0,
+            maximum=MAX_PRELOAD,
         ),
     ]
 

@@ -32,7 +32,8 @@ Choices = tuple[str, ...]
 class Variation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The name of a test's preset or profile, and the values that the user asked for before it was applied.
 
-    Only the profiles of `--nemesis explore` change the last four.
+    Only the profiles of `--nemesis explore` change the fields from `rate` on. If a profile `preloads`, its run writes
+    as many keys as it can, and then stores their number in the test.
     """
 
     profile: Word
@@ -42,6 +43,7 @@ class Variation(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     concurrency: int | None = None
     operation_timeout_s: float | None = None
     time_limit_s: float | None = None
+    preloads: bool = False
 
 
 class Preset(Struct, frozen=True):

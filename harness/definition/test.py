@@ -20,9 +20,10 @@ from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, OPTIONS, OptionalSettings, Settings, declare
 from splitbrain.harness.definition.presets import Variation
-from splitbrain.harness.definition.revisions import FIRST, Revision
+from splitbrain.harness.definition.revisions import FIRST, REALISTIC_DATA, Revision
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.environments.base import Capability
+from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import Schedule
@@ -55,6 +56,13 @@ MAX_SEED = (1 << 63) - 1
 _BASE_DISK_MEGABYTES = 64
 _DISK_BYTES_PER_OPERATION = 64
 """The disk space reserved on each node per operation. The measured use is 14 bytes, reads included."""
+_DISK_BYTES_PER_PADDED_OPERATION = 2048
+"""The same if values may be padded, to about a kilobyte on average."""
+_DISK_BYTES_PER_PRELOADED_KEY = 8192
+"""Enough for a padded value in the log and in several snapshots."""
+
+MAX_DRAWN_KEYS = 50_000
+"""The most that a profile preloads, however fast the system is."""
 
 MIN_NODES_FOR_LASTING_FAULT = 3
 """The smallest cluster that tolerates the permanent loss of one node."""
@@ -143,7 +151,12 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         """
         if not any(spec.needs_own_disk for spec in self.nemesis):
             return None
-        return _BASE_DISK_MEGABYTES + math.ceil(self.rate * self.time_limit_s * _DISK_BYTES_PER_OPERATION / (1 << 20))
+        key_count = MAX_DRAWN_KEYS if self.draws_preload else self.preload or 0
+        operation_bytes = _DISK_BYTES_PER_OPERATION
+        if self.has_revision(REALISTIC_DATA):
+            operation_bytes = _DISK_BYTES_PER_PADDED_OPERATION
+        size = self.rate * self.time_limit_s * operation_bytes + key_count * _DISK_BYTES_PER_PRELOADED_KEY
+        return _BASE_DISK_MEGABYTES + math.ceil(size / (1 << 20))
 
     @property
     def client_nodes(self) -> tuple[str, ...]:
@@ -195,11 +208,21 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         return find_client_command(self.system_class, self.client or None)
 
     @property
+    def draws_preload(self) -> bool:
+        """Whether the profile, and not the user, asks for a preload."""
+        return self.variation is not UNSET and self.variation.preloads
+
+    @property
+    def as_drawn(self) -> Test:
+        """The test as its seed defines it: without the number of keys that the preload of its profile has reached."""
+        return msgspec.structs.replace(self, preload=UNSET) if self.draws_preload else self
+
+    @property
     def as_requested(self) -> Test:
         """The test without what was drawn for `--nemesis all` or `explore`."""
         if (asked := self.variation) is UNSET:
             return self
-        test = msgspec.structs.replace(self, nemesis=asked.nemesis, tuning=asked.tuning, variation=UNSET)
+        test = msgspec.structs.replace(self.as_drawn, nemesis=asked.nemesis, tuning=asked.tuning, variation=UNSET)
         if asked.operation_timeout_s is not None:
             others = tuple(name for name in self.overridden_timeouts or () if name != "operation_timeout")
             test = test.with_timeouts(test.timeouts._replace(operation_timeout=asked.operation_timeout_s))
@@ -261,7 +284,12 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
         return FIRST if self.behaviour_revision is UNSET else self.behaviour_revision
 
     def with_revision(self, number: int) -> Test:
-        """Return the test with that revision. The first is not stored, so that earlier releases can replay it."""
+        """Return the test with that revision. The first is not stored, so that earlier releases can replay it.
+
+        Raises `UsageError` if the test needs a later one.
+        """
+        if self.preload and number < REALISTIC_DATA:
+            raise UsageError(f"--preload: it needs revision {REALISTIC_DATA} or later, not {number}; omit --revision")
         return msgspec.structs.replace(self, behaviour_revision=UNSET if number == FIRST else number)
 
     def has_revision(self, revision: Revision) -> bool:

@@ -13,6 +13,7 @@ from splitbrain.harness.agent.data_files import is_glob
 from splitbrain.harness.definition import options, profiles
 from splitbrain.harness.definition.command_lines import user_code_flags
 from splitbrain.harness.definition.options import MAX_SECONDS, MIN_INTERVAL_S
+from splitbrain.harness.definition.preload import find_preload_obstacle
 from splitbrain.harness.definition.test import (
     MAX_OPERATIONS,
     MAX_SEED,
@@ -137,6 +138,8 @@ def _find_support_problems(test: Test) -> list[str]:
         )
     if test.workload in WORKLOADS and not (is_up_to_client or is_served(workload, system.workloads)):
         errors.append(f"--workload {workload.name}: {system.name} serves {', '.join(system.workloads)}")
+    if test.preload and (obstacle := find_preload_obstacle(test)):
+        errors.append(f"--preload {test.preload}: {obstacle}; omit it, or choose a workload such as register")
     known = workload.operation_names()
     if unknown := {op.f for op in test.operations or ()}.difference(known):
         errors.append(f"operations: {workload.name} has no {short(min(unknown))}; choose from {', '.join(known)}")

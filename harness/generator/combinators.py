@@ -118,16 +118,36 @@ class Sequential(Struct, frozen=True):
     generators: tuple[Generator, ...]
 
     def next(self, context: Context) -> Step | None:
-        for position, generator in enumerate(self.generators):
-            step = generator.next(context)
-            if step is not None:
-                return step[0], Sequential((step[1], *self.generators[position + 1 :]))
-        return None
+        if not self.generators:
+            return None
+        return _Sequence(self.generators[0], self.generators).next(context)
 
     def update(self, context: Context, event: Event) -> Generator:
         if not self.generators:
             return self
-        return Sequential((self.generators[0].update(context, event), *self.generators[1:]))
+        return _Sequence(self.generators[0], self.generators).update(context, event)
+
+
+class _Sequence(Struct, frozen=True):
+    """A `Sequential` whose generator at `position` has become `current`. A step does not copy those that remain."""
+
+    current: Generator
+    generators: tuple[Generator, ...]
+    position: int = 0
+
+    def next(self, context: Context) -> Step | None:
+        position = self.position
+        step = self.current.next(context)
+        while step is None:
+            position += 1
+            if position == len(self.generators):
+                return None
+            step = self.generators[position].next(context)
+        answer, rest = step
+        return answer, _Sequence(rest, self.generators, position)
+
+    def update(self, context: Context, event: Event) -> Generator:
+        return _Sequence(self.current.update(context, event), self.generators, self.position)
 
 
 class Synchronize(_Stateless, frozen=True):
@@ -155,7 +175,7 @@ def operations(templates: Iterable[Template]) -> Generator:
 
 
 class _Operations(_Stateless, frozen=True):
-    """The templates from `position` on. `Sequential` would copy all that remain at each step."""
+    """The templates from `position` on."""
 
     templates: tuple[Template, ...]
     position: int = 0

@@ -43,6 +43,7 @@ class Auditor:
     ) -> None:
         self.left_out: set[Key] = set()
         self.unconfirmed: list[str] = []
+        self.reads: ReplicaReads | None = None
         self._session = session
         self._observations = session.observations
         self._workload = workload
@@ -81,7 +82,7 @@ class Auditor:
         observations = self._observations
         on_probed_keys = FinalOperations(session, self._driver, len(session.recorder), self._exits)
         probes = Probes(session, self._workload, self._clients, self._nodes)
-        observations.unrecovered = await probes.confirm(self._healed_index, self._has_exit)
+        observations.unrecovered = await probes.confirm(self._healed_index, self.has_exit)
         self.unconfirmed += probes.unconfirmed
 
         # Like all keys, those of probes need their final operations before the history can be valid.
@@ -95,7 +96,7 @@ class Auditor:
             await on_probed_keys.catch_up(limit_s, self._exit_count)
         return True
 
-    async def _has_exit(self) -> bool:
+    async def has_exit(self) -> bool:
         return bool(await self._exits.poll(self._exit_count))
 
     async def _read_replicas(self) -> None:
@@ -105,11 +106,12 @@ class Auditor:
         read_kind = self._workload.read_kind
         if read_kind is None:
             return
-        events = session.recorder.peek(session.first_event)
+        events = session.list_audited_events()
         reads = ReplicaReads(session, self._workload, self._clients, self._nodes, events)
+        self.reads = reads
         await reads.read_all(session.successes.list_nodes(read_kind, self._healed_index))
         has_failed = observations.unrecovered or observations.unserved
-        await reads.settle(session.successes.is_replicated and not has_failed, self._has_exit)
+        await reads.settle(session.successes.is_replicated and not has_failed, self.has_exit)
 
         observations.unrecovered = observations.unrecovered or reads.problem
         observations.lag = reads.lag

@@ -70,6 +70,10 @@ class ViolationWatch:
             if check_raft_invariants(directory, environment.nodes).verdict is Verdict.INVALID:
                 self.seen_ns = self.seen_ns or environment.now_ns()
 
+    def skip_new_events(self) -> None:
+        """Check the keys of the latest events only once they are used again."""
+        self._read_new_events()
+
     def _read_new_events(self) -> list[Key]:
         """File the events since the last call under their keys, and return those keys."""
         events = self._recorder.peek(self._event_count)

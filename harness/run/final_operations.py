@@ -49,10 +49,13 @@ _MIN_FRUITLESS_ATTEMPTS = 6
 
 
 class FinalOperations:
-    """The final operations on the keys that the history has from the index `first_event` on."""
+    """The final operations on the keys that the history has from `first_event` on, or else on those of the round."""
 
-    def __init__(self, session: Session, driver: Driver, first_event: int, exits: ExitWatch | None = None) -> None:
+    def __init__(
+        self, session: Session, driver: Driver, first_event: int | None = None, exits: ExitWatch | None = None
+    ) -> None:
         self.exits = exits or ExitWatch(session.cluster, session.test.recovery_limit_s)
+        self._session = session
         self._driver = driver
         self._test = session.test
         self._cluster = session.cluster
@@ -68,7 +71,7 @@ class FinalOperations:
         workload = self._workload
         exit_count = len(self._cluster.exits.seen)
         keys = self.list_keys()
-        first_index = len(recorder.events())
+        first_index = len(recorder)
         unserved: Sequence[Key] = keys
         choices = self._choose_threads_by_answers() if self._pace.retires_keys else self._choose_threads()
         fruitless = 0
@@ -127,7 +130,9 @@ class FinalOperations:
         """Let reads that may lag catch up, while the system has no excuse: no fault is active, and no node exits."""
         workload = self._workload
         cluster = self._cluster
-        if not isinstance(workload, CatchesUp) or any(f.undo_error for f in recorded_faults(self._recorder.events())):
+        if not isinstance(workload, CatchesUp):
+            return
+        if any(fault.undo_error for fault in recorded_faults(self._session.list_active_events())):
             return
 
         def has_exit() -> bool:
@@ -140,11 +145,13 @@ class FinalOperations:
     async def read_converged(self, limit_s: float | None) -> set[Key]:
         """Give an eventually consistent system its time to converge, and then let every client read every key.
 
-        After `limit_s`, one answer for each key suffices. Returns the keys for which some node had no time.
+        One answer suffices for a preloaded key, and after `limit_s` for any. Returns the keys that a node has missed.
         """
         keys = self.list_keys()
         first_index = len(self._recorder)
-        reads: Generator = EachProcess(_generate_final_reads(keys))
+        audited = self._session.audited_workload
+        preloaded = () if audited is None else audited.preloaded_keys
+        reads: Generator = EachProcess(_generate_final_reads([key for key in keys if key not in preloaded]))
         if limit_s is not None:
             reads = TimeLimit(limit_s, reads)
         await self._driver.drive(clients(After(self._cluster.system.convergence_s, reads)))
@@ -164,7 +171,13 @@ class FinalOperations:
         return set(left_out)
 
     def list_keys(self) -> list[Key]:
-        return self._workload.keys(self._recorder.events(self._first_event))
+        self._recorder.flush()  # the digest of a simulated run depends on when the history is written
+        return self._workload.keys(self._list_events())
+
+    def _list_events(self) -> list[Event]:
+        if self._first_event is None:
+            return self._session.list_audited_events()
+        return self._recorder.peek(self._first_event)
 
     async def pause_since(self, began_ns: int) -> None:
         if (early_ns := began_ns + int(_MIN_RETRY_INTERVAL_S * 1e9) - self._now_ns()) > 0:
@@ -172,7 +185,7 @@ class FinalOperations:
 
     def _build_pace(self) -> Pace:
         rate = math.inf if self._pace.retires_keys else self._pace.rate
-        return replace(self._pace, rate=rate, events=self._recorder.peek(self._first_event))
+        return replace(self._pace, rate=rate, events=self._list_events())
 
     def _now_ns(self) -> int:
         return self._cluster.environment.now_ns()

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from random import Random
 
 from splitbrain.checkers.history import Event
@@ -118,7 +119,7 @@ class FinalPhase:
         await self._end_faults(self._actors.faults)
         membership_problem = await self._settle_membership()
 
-        injected = recorded_faults(self._session.recorder.events())
+        injected = recorded_faults(self._session.list_active_events())
         self._skip_untriggered_faults({fault.name for fault in injected})
         self._has_unhealed_fault = any(fault.undo_error for fault in injected)
 
@@ -170,7 +171,7 @@ class FinalPhase:
     async def _choose_recovery_limit(self, membership_problem: Problem | None) -> float:
         """Return how long the final reads may take: less than usual if waiting is unlikely to change the verdict."""
         killed = await monitors.describe_external_kills(self._cluster)
-        events = self._session.recorder.events()
+        events = self._session.list_active_events()
         is_futile = (
             self._has_unhealed_fault
             or killed
@@ -211,6 +212,19 @@ class FinalPhase:
         is_unlimited = any(fault.fault is ClockFault and not fault.given for fault in self._actors.faults)
         return is_unlimited and self._session.policy.starts_instantly
 
+    async def run_deferred_reads(self) -> None:
+        """Read all keys if the cluster has recovered, but the reads so far had only a sample or a short wait."""
+        session = self._session
+        if self.has_recovered and (session.preloaded is not None or session.shortens_convergence):
+            await self.read_all_keys()
+
+    async def read_all_keys(self) -> None:
+        """Run the last final phase, on the keys of the preload and of all rounds."""
+        if self._observations.preload is not None:
+            self._environment.say(f"reading all {len(self._observations.preload.keys)} preloaded keys")
+        self._session.switch_to_all_keys()
+        await self.read()
+
     async def watch_restarted_nodes(self) -> None:
         """Repeat the final reads if a node exits soon after its last start, although it had opened its port."""
         cluster = self._cluster
@@ -247,7 +261,13 @@ class FinalPhase:
         present = [node for node in self._environment.nodes if node not in self._cluster.damaged.absent]
         live = present if self._is_serving else None
         events = session.recorder.events()
-        rows = await run_custom_checks(session.system, self._environment, events, session.directory.path, live)
+        run_checks = partial(run_custom_checks, session.system, self._environment, events, session.directory.path, live)
+        rows = await run_checks()
+        may_be_early = session.shortens_convergence and not session.is_last_phase
+        if may_be_early and any(row.verdict is not Verdict.VALID for row in rows.values()):
+            # These checks may compare more of the replicas than clients can read.
+            await self._environment.sleep(session.system.convergence_s)
+            rows = await run_checks()
         # A check that had no verdict in an earlier round does not become valid in a later round.
         observations.custom_checks = {
             name: earlier.get(name, row) if row.verdict is Verdict.VALID else row for name, row in rows.items()

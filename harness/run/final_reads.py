@@ -8,11 +8,12 @@ from itertools import count
 from msgspec.structs import replace
 
 from splitbrain.checkers.models.properties import EVENTUAL
-from splitbrain.harness.checks.audit import summarize_audit
+from splitbrain.harness.checks.audit import list_read_keys, summarize_audit
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.audit import Auditor
+from splitbrain.harness.run.convergence import Convergence
 from splitbrain.harness.run.driver import Driver, Worker
 from splitbrain.harness.run.exit_watch import start_after_expected_exits
 from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations
@@ -32,7 +33,7 @@ _NOT_AUDITED = (
 
 
 class FinalReads:
-    """One look at the keys that the history has from the session's `first_event` on."""
+    """One look at the keys of `Session.list_audited_events`."""
 
     def __init__(self, session: Session, driver: Driver, workers: Sequence[Worker]) -> None:
         self._session = session
@@ -42,7 +43,7 @@ class FinalReads:
         self._cluster = session.cluster
         self._recorder = session.recorder
         self._observations = session.observations
-        self._operations = FinalOperations(session, driver, session.first_event)
+        self._operations = FinalOperations(session, driver)
         self._exits = self._operations.exits
         self._clients = NodeClients(session, driver, workers)
         self._auditor: Auditor | None = None
@@ -144,7 +145,14 @@ class FinalReads:
             observations.unrecovered = await connections.call_adapter(probe, connections, limit_s)
 
     def _record_summary(self, healed_index: int) -> None:
-        audit = summarize_audit(self._test, self._session.workload, self._recorder.peek(healed_index))
+        events = self._recorder.peek(healed_index)
+        preload = self._observations.preload
+        audited = self._session.audited_workload
+        if preload is not None and audited is not None:
+            read = {key for event in events for key in list_read_keys(audited, event)}
+            preload.read_count = len(read & preload.keys)
+
+        audit = summarize_audit(self._test, self._session.workload, events)
         if self._auditor is not None:
             audit = replace(audit, left_out=len(self._auditor.left_out), unconfirmed=self._auditor.unconfirmed)
         elif self._test.has_revision(CLOSING_AUDIT) and self._session.audited_workload is None:
@@ -196,11 +204,34 @@ class FinalReads:
             await self._read_converged()
 
     async def _read_converged(self) -> None:
-        # Only an audit has many keys, and can report those that a limit leaves out.
-        if self._auditor is not None and self._session.policy.limits_converged_reads:
+        if self._auditor is not None and self._session.shortens_convergence:
+            await self._read_converged_if_needed(self._auditor)
+        elif self._auditor is not None and self._session.policy.limits_converged_reads:
+            # Only an audit has many keys, and can report those that a limit leaves out.
             self._auditor.left_out |= await self._operations.read_converged(self._test.recovery_limit_s)
         else:
             await self._operations.read_converged(limit_s=None)
+
+    async def _read_converged_if_needed(self, auditor: Auditor) -> None:
+        """Wait in full and run the final reads, but before the last phase only if they might fail."""
+        session = self._session
+        assert auditor.reads is not None, "a workload with final reads has reads"
+        convergence = Convergence(session, self._clients, auditor.reads)
+        is_decisive = session.is_last_phase or self._has_failed or self._observations.lag is not None
+        if not is_decisive and await convergence.wait_until_passing(auditor.has_exit):
+            self._observations.replica_difference = None
+            return
+        if not self._has_failed and await auditor.has_exit():
+            return  # the audit begins again, and replicas need not converge while one is down
+
+        first_index = len(self._recorder)
+        await self._operations.read_converged(self._test.recovery_limit_s)
+        failed = await convergence.complete_final_reads(first_index)
+        if failed:
+            auditor.unconfirmed.append(f"some final reads failed at {', '.join(failed)}")
+        if session.successes.is_replicated:
+            required = self._cluster.list_required()
+            self._observations.without_final_reads = [node for node in failed if node in required]
 
     @property
     def _has_failed(self) -> bool:

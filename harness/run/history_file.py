@@ -59,6 +59,11 @@ class HistoryFile:
         written = self._read_written()
         return written[first:] + self._unwritten[max(first - len(written), 0) :]
 
+    def peek_range(self, first: int, stop: int) -> list[Event]:
+        """Return what `peek` does, but only up to the index `stop`."""
+        written = self._read_written()
+        return written[first:stop] + self._unwritten[max(first - len(written), 0) : max(stop - len(written), 0)]
+
     def _read_written(self) -> list[Event]:
         """Return the events in the file, decoding only those that were appended since the last call."""
         with self._path.open("rb") as file:

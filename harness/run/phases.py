@@ -2,10 +2,12 @@
 
     set up          start the nodes, and wait until they form a healthy cluster
     survey          probe which kinds of operation each node serves
+    preload         write many keys, if the test asks for that
     main phase      run the workload and the nemesis until the time limit
     lasting faults  if some faults are to stay active, see whether the cluster serves every key despite them
     heal and read   end all faults, wait until the cluster is healthy, read every key, and audit it (`run.audit`)
     closing faults  if the test has restarts, restart once more and read again
+    last reads      read all preloaded keys, and wait in full for eventual consistency
     late exits      read again if a node that was restarted exits soon afterwards
     custom checks   run the adapter's own checks, while the nodes are still there
     tear down       fetch the logs, and remove the nodes
@@ -24,6 +26,7 @@ from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.first_start import prepare_first_start
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, collect_observations, form_cluster, start_nodes
 from splitbrain.harness.run.main_phase import run_main_phase
+from splitbrain.harness.run.preload import preload_keys
 from splitbrain.harness.run.round_loop import try_rounds
 from splitbrain.harness.run.session import Session
 
@@ -44,6 +47,7 @@ async def run_phases(session: Session) -> None:
             # A test of the first start may need the very first update, so it has its survey later.
             if not session.test.tests_first_start:
                 await survey(session, actors)
+            await preload_keys(session, actors)
             session.note_beginning()
             # Scenarios and most profiles play short rounds. The block below is for tests that have none, or give up.
             is_tested = await try_rounds(session, actors, final_phase, first_start)
@@ -52,6 +56,7 @@ async def run_phases(session: Session) -> None:
                 await final_phase.run_lasting_faults()
                 await final_phase.heal_and_read()
                 await final_phase.run_closing_faults()
+                await final_phase.run_deferred_reads()
                 await final_phase.watch_restarted_nodes()
                 actors.nemesis.close()  # no late fault may disturb the checks
                 await final_phase.run_custom_checks()

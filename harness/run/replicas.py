@@ -7,7 +7,7 @@ caught up in time, and whether one that has served every key still does.
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, count
 
@@ -63,9 +63,9 @@ class ReplicaReads:
         self._serving: set[Node] = set()
         self._behind: set[Node] = set()
         """The nodes that still lag, but are not to blame."""
-        self._limit_s = session.test.recovery_limit_s
+        self.limit_s = session.test.recovery_limit_s
         if session.test.consistency == EVENTUAL:
-            self._limit_s = max(self._limit_s, session.system.convergence_s)
+            self.limit_s = max(self.limit_s, session.system.convergence_s)
 
     async def read_all(self, serving: Sequence[Node]) -> None:
         """Ask each node for each key, for at most the recovery timeout. The `serving` nodes have answered already."""
@@ -117,6 +117,34 @@ class ReplicaReads:
                 return f"The replicas differ on {self._name(key)}: {difference}."
         return None
 
+    def list_answers(self) -> Iterator[tuple[Node, Key, object]]:
+        """Yield the last answer of each node for each key."""
+        for key in self._keys:
+            for node, state in self._states[key].items():
+                yield node, key, state
+
+    def list_disputed_keys(self) -> list[Key]:
+        """Return the keys on which the nodes that have to serve differ."""
+        disputed = []
+        for key in self._keys:
+            states = self._states[key]
+            contents = [self._workload.extract_content(states[node]) for node in self._required if node in states]
+            if any(content != contents[0] for content in contents):
+                disputed.append(key)
+        return disputed
+
+    async def read_again(self, keys: Sequence[Key], deadline_s: float) -> None:
+        """Ask each node once more for those of the keys that it has served."""
+
+        async def read_through(node: Node) -> None:
+            thread = self._clients.find_thread(node)
+            for key in keys:
+                is_due = node in self._states[key] and self._clients.now_s() < deadline_s
+                if is_due and not await self._read(key, thread):
+                    self._clients.reconnect(thread)
+
+        await self._clients.on_all(self._nodes, read_through)
+
     # -- the first pass
 
     async def _read_through(self, node: Node) -> None:
@@ -132,7 +160,7 @@ class ReplicaReads:
 
         async def read_on(thread: int) -> None:
             has_reconnected = False
-            while remaining and not is_silent() and clients.now_s() - began_s < self._limit_s:
+            while remaining and not is_silent() and clients.now_s() - began_s < self.limit_s:
                 key = remaining.popleft()
                 if await self._read(key, thread):
                     continue
@@ -169,7 +197,7 @@ class ReplicaReads:
             if late_attempts == _LATE_ATTEMPTS:
                 break
 
-            is_late = clients.now_s() - began_s >= self._limit_s
+            is_late = clients.now_s() - began_s >= self.limit_s
             if attempt > 0:
                 if await has_exit():
                     return False

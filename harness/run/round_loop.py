@@ -97,6 +97,7 @@ class _RoundLoop(msgspec.Struct):
                 if has_failed:
                     return
                 if accepts_no_updates:
+                    await self.final_phase.run_deferred_reads()
                     await self.final_phase.run_closing_audit()
                     return
                 if not self._needs_another_round(is_early_crash):
@@ -106,8 +107,9 @@ class _RoundLoop(msgspec.Struct):
         # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
         has_earlier_keys = session.first_event > 0
         if has_earlier_keys:
-            session.first_event = 0
-            await self.final_phase.read()
+            await self.final_phase.read_all_keys()
+        else:
+            await self.final_phase.run_deferred_reads()
         await self.final_phase.watch_restarted_nodes()
         await self.final_phase.run_closing_audit()
 
@@ -188,11 +190,13 @@ class _RoundLoop(msgspec.Struct):
         if has_failed_check or observations.unserved_under_lasting_faults:  # the next round would overwrite these
             return True
 
-        length = len(session.recorder.peek())
+        length = len(session.recorder)
+        if session.preloaded is not None:
+            length -= len(session.preloaded.span)
         if not is_due_for_check(length, self.checked_length, _SHORT_HISTORY_EVENTS):
             return False
         self.checked_length = length
         if session.system.fatal_log_patterns or session.system.has_raft_traces:
             await fetch_logs(session)
         await collect_exits(session)
-        return judge(session.test, observations, session.recorder.events(), None).verdict is Verdict.INVALID
+        return judge(session.test, observations, session.list_active_events(), None).verdict is Verdict.INVALID

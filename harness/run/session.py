@@ -8,13 +8,15 @@ from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.history import Event, Key
+from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.custom import build_unknown_row
 from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.observations import Round, RunObservations
 from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, NullUndoLog
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.definition.revisions import CLOSING_AUDIT, RETIRED_KEYS
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT, REALISTIC_DATA, RETIRED_KEYS
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
@@ -27,6 +29,7 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.run.fail_fast import ViolationWatch
 from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.preloaded_keys import PreloadedKeys
 from splitbrain.harness.run.rounds import RoundSource
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
@@ -83,6 +86,11 @@ class Session:
         """If teardown was incomplete, a hint on how to remove what it left behind."""
         self.first_event = 0
         """The index in the history from which the final phase takes its keys."""
+        self.is_last_phase = False
+        """Whether the final phase reads all keys, and gives eventual consistency its whole time."""
+        self.preloaded: PreloadedKeys | None = None
+        self.toured_keys: set[int] = set()
+        """The preloaded keys that have had their `run.tour`. A second one would repeat its values."""
         self._first_key = 0
 
     def _create_observations(self) -> RunObservations:
@@ -143,16 +151,20 @@ class Session:
 
         The gaps between them are random. Otherwise a series of probes might never come to the shard of its node.
         """
-        workload = self.audited_workload
-        assert workload is not None
-        scripted = (Template(operation.f, operation.key, operation.value) for operation in self.test.operations or ())
-        reserved = {key for operation in scripted for key in workload.find_keys(operation)}
+        reserved = self.list_scripted_keys()
         key = self._find_first_unused_key()
         random = Random(f"{self.test.seed}/keys/{key}")
         while True:
             if key not in reserved:
                 yield key
             key += random.randint(1, _MAX_KEY_STEP)
+
+    def list_scripted_keys(self) -> set[Key]:
+        """Return the keys of the test's explicit operations."""
+        workload = self.audited_workload
+        assert workload is not None
+        scripted = (Template(operation.f, operation.key, operation.value) for operation in self.test.operations or ())
+        return {key for operation in scripted for key in workload.find_keys(operation)}
 
     def skip_used_keys(self) -> None:
         """Let the workload use only keys that the history does not have yet. The final phase has the others too."""
@@ -166,9 +178,41 @@ class Session:
         """Let the workload, and the next final phase, use only keys that the history does not have yet."""
         events = self.recorder.events(self.first_event)
         used = [key for key in self.workload.keys(events) if isinstance(key, int)]
-        self._first_key = max(used, default=self._first_key) + 1
+        self._first_key = max(max(used, default=self._first_key) + 1, self._first_key)
+        if self.preloaded is not None:
+            self.preloaded.note_events(events)
+            self.preloaded.draw_sample()
+        self.is_last_phase = False
         self.first_event += len(events)
         self.observations.replica_difference = None  # the round has passed, so a late update explains it
+
+    def switch_to_all_keys(self) -> None:
+        """Let the next final phase be the last, which has every key of the history."""
+        self.first_event = 0
+        self.is_last_phase = True
+
+    @property
+    def shortens_convergence(self) -> bool:
+        """Whether only the last phase has to wait in full for eventual consistency (`run.convergence`)."""
+        is_audited = self.audited_workload is not None
+        return self.test.consistency == EVENTUAL and is_audited and self.test.has_revision(REALISTIC_DATA)
+
+    def list_audited_events(self) -> list[Event]:
+        """Return the events of the keys that the final phase reads: the round's own, and some preloaded ones."""
+        preloaded = self.preloaded
+        if preloaded is None or self.is_last_phase:
+            return self.recorder.peek(self.first_event)
+        before = self.recorder.peek_range(self.first_event, preloaded.span.start)
+        after = self.recorder.peek(max(self.first_event, preloaded.span.stop))
+        return [*before, *preloaded.list_sample_events(), *after]
+
+    def list_active_events(self) -> list[Event]:
+        """Write the history, and return it without the preloaded keys that are left to the last phase."""
+        preloaded = self.preloaded
+        if preloaded is None or self.is_last_phase:
+            return self.recorder.events()
+        before = self.recorder.peek_range(0, preloaded.span.start)
+        return [*before, *preloaded.list_sampled_updates(), *self.recorder.events(preloaded.span.stop)]
 
     def should_end_early(self) -> bool:
         """Look for a violation if the test is to fail fast, and return whether one has been seen."""

@@ -54,14 +54,15 @@ async def warm_up(session: Session, clients: NodeClients) -> list[Node]:
 
 
 async def tour_keys(session: Session, clients: NodeClients, nodes: Sequence[Node]) -> None:
-    """Take the keys of the last main phase through the nodes, until the recovery timeout. Record what is left out."""
+    """Take the new and the preloaded keys through the nodes, until the recovery timeout. Record what is left out."""
     workload = session.audited_workload
     if not isinstance(workload, Tours) or not session.pace.retires_keys or len(session.test.client_nodes) < 2:
         return
-    events = session.recorder.peek(session.first_event)
-    recent = [event for event in events if event.time > session.observations.final_end_ns]
+    events = session.list_audited_events()
+    since_ns = session.observations.final_end_ns
+    recent = [event for event in events if event.time > since_ns or event.key in workload.preloaded_keys]
     keys = {event.key for event in recent if isinstance(event.key, int) and workload.shows_success(event)}
-    remaining = deque(sorted(keys, reverse=True))
+    remaining = deque(sorted(keys - session.toured_keys, reverse=True))
 
     deadline_s = clients.now_s() + session.test.recovery_limit_s
     working = list(nodes)
@@ -69,6 +70,8 @@ async def tour_keys(session: Session, clients: NodeClients, nodes: Sequence[Node
     async def run_tours(lane: int) -> None:
         while remaining and len(working) > 1 and clients.now_s() < deadline_s:
             key = remaining.popleft()
+            if key in workload.preloaded_keys:
+                session.toured_keys.add(key)
             try:
                 await workload.run_tour(key, _list_stops(clients, key, working, lane))
             except NoSuccess as failure:

@@ -80,7 +80,7 @@ class Reproduction(msgspec.Struct, frozen=True):
         text = msgspec.json.encode(replace(self.explicit_test, seed=0))
         kinds = len({op.f for op in self.explicit_test.operations or ()})
         details = self.test != self.explicit_test, size.clients, size.seconds, kinds, len(text.replace(b"0", b""))
-        return size.faults if self.test.simulates_programs else 0, weight, *details
+        return size.faults if self.test.simulates_programs else 0, weight, self.test.preload or 0, *details
 
 
 def try_candidate(target: Target, test: Test, hurry: bool = True) -> Reproduction | None:

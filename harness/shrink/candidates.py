@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from random import Random
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from splitbrain.harness.definition.builder import node_names
@@ -52,6 +53,7 @@ def generate_candidate(test: Test, at_ns: int | None, number: int, random: Rando
         test,
         seed=random.randrange(1, 100_000),
         nodes=node_names(nodes),
+        preload=_choose_preload(test, random),
         operations=None,
         time_limit_s=end_ns / 1e9,
         concurrency=random.choice((2 * nodes, max(2 * nodes, test.concurrency))),
@@ -85,12 +87,20 @@ def generate_program_candidate(test: Test, at_ns: int | None, number: int, rando
         test,
         seed=random.randrange(1, 100_000),
         nodes=node_names(MIN_NODES) if len(test.nodes) > MIN_NODES and number % 4 else test.nodes,
+        preload=_choose_preload(test, random),
         operations=None,
         time_limit_s=end_ns / 1e9,
         rate=min(test.rate, random.choice((0.3, 1)) * _MAX_PROGRAM_RATE) if is_simple else test.rate,
     )
     lasting = [fault for fault in test.schedule or () if fault.lasting and number]
     return with_faults(small, clear_targets([*windows, *lasting]))
+
+
+def _choose_preload(test: Test, random: Random) -> int | UnsetType:
+    """Return the test's preload for only half of the candidates, since it is costly and the bug may not need it."""
+    if test.preload and random.random() < 1 / 2:
+        return UNSET
+    return test.preload
 
 
 def _choose_suspect(recorded: Sequence[FaultWindow], at_ns: int, turn: int, random: Random) -> FaultWindow:

@@ -189,6 +189,7 @@ class SimulatorSearch:
     def _list_steps(self, seeds: int) -> list[Step]:
         return [
             lambda current: variants.truncate(current.explicit_test, current.at_ns),
+            lambda current: variants.smaller_preload(current.test),
             lambda current: [current.explicit_test],
             self._make_step(variants.fewer_keys),
             self._make_step(variants.fewer_faults, seeds),

@@ -163,6 +163,13 @@ def fewer_settings(test: Test) -> Iterator[Test]:
 # -- operations and clients --------------------------------------------------------------------------------------------
 
 
+def smaller_preload(test: Test) -> Iterator[Test]:
+    """Yield the test without its preload, and then with a part of it."""
+    if test.preload:
+        for key_count in (0, test.preload // 10, test.preload // 2, test.preload * 3 // 4):
+            yield replace(test, preload=key_count or msgspec.UNSET)
+
+
 def fewer_keys(test: Test) -> Iterator[Test]:
     """Yield the test with all operations on some of its keys removed."""
     return (replace(test, operations=rest) for rest in _remove_groups(test.operations or (), "key"))

@@ -71,6 +71,8 @@ class OtherVersion(UsageError):  # noqa: N818 - as its base class
 
 def build_artefact(test: Test, results: Results | None, events: Sequence[Event]) -> Artefact:
     """Return the artefact of a run; a run that was killed has no results."""
+    if test.draws_preload and results is not None:
+        test = msgspec.structs.replace(test, preload=results.preloaded)
     return Artefact(
         format=FORMAT,
         version=test.version,

@@ -36,8 +36,9 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     interval: float | None = None
     time_limit: float | None = None
     declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
-    if TYPE_CHECKING:  # one of the declared fields
+    if TYPE_CHECKING:  # some of the declared fields
         client: str | None = None
+        preload: int | None = None
 
     def to_options(self, names_faults: bool) -> dict[str, Any]:
         """Return the options that make `splitbrain run` run this cell.

@@ -67,7 +67,14 @@ def define_case(
     windows = None if schedule is None else _parse_schedule(schedule)
     scripted = None if operations is None else _parse_operations(operations)
     test = define(
-        options, seed, windows, scripted, steps, given=overrides, say=lambda notice: print(notice, file=sys.stderr)
+        options,
+        seed,
+        windows,
+        scripted,
+        steps,
+        given=overrides,
+        say=lambda notice: print(notice, file=sys.stderr),
+        revision=revision,
     )
     return test.with_revision(revision or select_case_revision(test))
 
@@ -75,7 +82,7 @@ def define_case(
 def select_case_revision(test: Test) -> int:
     """Return the revision of a test whose keywords state none. Imports the adapter."""
     revision = select_revision(test)
-    if test.environment != "sim":
+    if test.environment != "sim" or test.preload:
         return revision
     # A test that an earlier release exported may have only a seed, to which later revisions give another main phase.
     return min(revision, CLOSING_AUDIT)

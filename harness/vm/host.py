@@ -55,7 +55,8 @@ class VirtualMachine:
 
     def run(self, test: Test, directory: RunDirectory, say: Say) -> Results:
         require_possible(test)
-        test = settle_timeouts(test, test.new_system())
+        # In the guest, a preload of a few seconds always reaches the same number, and any other test gives another run.
+        test = settle_timeouts(test.as_drawn, test.new_system())
         save(directory.definition, test)
         directory.history.touch()
         if test.profile in POINT_PROFILES:
@@ -79,7 +80,7 @@ class VirtualMachine:
         return results
 
     def inspect(self, test: Test, inspection: Inspection, files: Path, say: Say) -> Inspected:
-        outcome = _execute(settle_timeouts(test, test.new_system()), files, say, inspection)
+        outcome = _execute(settle_timeouts(test.as_drawn, test.new_system()), files, say, inspection)
         if not outcome.answer:
             return Inspected(None, None, outcome.versions)
         stopped_ns, status = msgspec.json.decode(outcome.answer)

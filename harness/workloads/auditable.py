@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 
 from splitbrain.checkers.history import Event, Key
@@ -79,6 +79,10 @@ class Auditable(Workload):
     """The kind of operation that `read_state` uses. None if no operation shows a key without changing it."""
     checks_last_read: ClassVar[bool] = False
     """Whether `check` finds a violation if the last read of a key lags. Otherwise the audit has to report that."""
+    has_independent_keys: ClassVar[bool] = True
+    """Whether there can be any number of keys, so that `--preload` is possible."""
+    preloaded_keys: Collection[Key] = ()
+    """Set by the harness: the keys on which it has invoked `build_preload`."""
 
     def list_kinds(self) -> Sequence[str]:
         """Return the kinds of operation. Each comes after those that prepare its probe."""
@@ -101,6 +105,11 @@ class Auditable(Workload):
         """Perform an operation of the probe's kind, such that it must succeed. Raises `NoSuccess`."""
         value = None if probe.kind == self.read_kind else probe.new_value()
         await probe.perform(Template(probe.kind, probe.key, value))
+
+    def build_preload(self, key: int, value: int, thread: int) -> Template:
+        """Return an update with which a client's `thread` stores data under a fresh key. No other key has `value`."""
+        kind = next(kind for kind in self.list_kinds() if kind != self.read_kind)
+        return Template(kind, key, value)
 
     async def read_state(self, key: Key, perform: Perform, earlier: object) -> object:
         """Return what a node has under the key. `earlier` is its last answer, or None. Raises `NoSuccess`."""

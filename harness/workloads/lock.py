@@ -46,6 +46,9 @@ class Lock(ObjectWorkload, Auditable):
         generate = partial(self._generate_for_key, pace)
         return retire_keys(pace, KeyUse(generate, single_update="acquire", read=None, fears_doubt=True))
 
+    def build_preload(self, key: int, value: int, thread: int) -> Template:
+        return Template("acquire", key, _owner(thread))
+
     async def run_probe(self, probe: Probe) -> None:
         for f in ("acquire", "release"):
             await probe.perform(Template(f, probe.key, _owner(probe.thread)))

@@ -19,6 +19,7 @@ from splitbrain.harness.clients.base import Client
 from splitbrain.harness.generator import (
     EXHAUSTED,
     PENDING,
+    AnyOf,
     Context,
     Generator,
     Sequential,
@@ -107,6 +108,9 @@ class Log(Auditable):
     def generator(self, pace: Pace) -> Generator:
         return pace.per_key(lambda key: _AppendsAndPolls(key, pace.first_value(key)))
 
+    def build_preload(self, key: int, value: int, thread: int) -> Template:
+        return Template("append", key, f"v{value}")
+
     async def run_probe(self, probe: Probe) -> None:
         value = f"v{probe.new_value()}" if probe.kind == "append" else 0
         await probe.perform(Template(probe.kind, probe.key, value))
@@ -138,7 +142,11 @@ class Log(Auditable):
         return find_missing
 
     def final_generator(self, unserved: Sequence[Key], pace: Pace) -> Generator:
-        return clients(Sequential(tuple(map(_AppendAndPollAll, unserved))))
+        logs = tuple(map(_AppendAndPollAll, unserved))
+        if not self.preloaded_keys:
+            return clients(Sequential(logs))
+        lanes = min(pace.workers, len(logs))
+        return clients(AnyOf(tuple(Sequential(logs[lane::lanes]) for lane in range(lanes))))
 
     def unserved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:
         """Return the keys of the logs whose last record has not been both appended and polled."""

@@ -74,6 +74,8 @@ _NAMES_DURING_REST = 2
 _REST_NS = 2_000_000_000
 _REPLACED = "the client was replaced"
 _FINAL_CALLS = ("put", "scan", "watch")
+_PRELOADED = "preloaded"
+"""How the values of `--preload` begin."""
 
 _REOPEN_SHARE = 0.15
 """How often the poll of a restless stream reopens it."""
@@ -339,19 +341,31 @@ class Watch(Auditable):
             return clients(operations(Template("scan", key) for key in unserved))
         watchers = self._count_watchers(pace)
         names = [f for f in self.calls if f in _FINAL_CALLS]
-        return clients(phases(*(_FinalCall(f, key, watchers) for key in unserved for f in names)))
+        calls = [_FinalCall(f, key, watchers) for key in unserved if not self._is_only_scanned(key) for f in names]
+        scans = operations(Template("scan", key) for key in unserved if self._is_only_scanned(key))
+        return clients(phases(*calls, scans))
+
+    def _is_only_scanned(self, key: Key) -> bool:
+        """Return whether the key needs no stream. One for each preloaded key would take too long."""
+        return key in self.preloaded_keys and "scan" in self.calls
 
     def unserved(self, keys: Sequence[Key], final: Sequence[Event]) -> list[Key]:
         served = {(event.f, event.key) for event in final if event.type == "ok"}
         required = {f for f in self.calls if f in _FINAL_CALLS}
         if "watch" not in self.calls and not any(event.f == "put" for event in final):
             required.discard("put")
-        return [key for key in keys if any((f, key) not in served for f in required)]
+
+        def is_served(key: Key) -> bool:
+            names = ["scan"] if self._is_only_scanned(key) else required
+            return all((f, key) in served for f in names)
+
+        return [key for key in keys if not is_served(key)]
 
     def catch_up_generator(self, pace: Pace, limit_s: float) -> Generator:
         """Continue the streams of the last key. For every key, some restless streams read the whole log again."""
         generators: list[Generator] = []
-        by_key = rebuild_streams(pace)
+        events = [event for event in pace.events if not self._is_only_scanned(event.key)]
+        by_key = rebuild_streams(replace(pace, events=events))
         if pace.retires_keys:  # the keys of probes may be later than that of the main phase
             by_key.sort(key=lambda streams: any(slot.number != RESTLESS for slot in streams.cursors))
         pollers = _choose_pollers(by_key, pace)
@@ -386,6 +400,9 @@ class Watch(Auditable):
             return completion.type == "ok"
         reply = parse_reply(completion)
         return reply is not None and bool(reply.events) and reply.expired is None
+
+    def build_preload(self, key: int, value: int, thread: int) -> Template:
+        return Template("put", key, [_NAMES[1], f"{_PRELOADED}{value}"])
 
     async def run_probe(self, probe: Probe) -> None:
         perform = partial(_perform_on_any_client, probe.perform)
@@ -446,7 +463,10 @@ class Watch(Auditable):
         """Return why a history without violations is inconclusive, or an empty string."""
         successes = defaultdict[Key, set[str]](set)
         refusals: dict[str, int] = {}
+        preloaded: set[Key] = set()
         for row in list_rows(history):
+            if row.f == "put" and str(row.value[1]).startswith(_PRELOADED):
+                preloaded.add(row.key)
             refusals.setdefault(row.f, 0)
             if row.error in ANSWERS:
                 refusals[row.f] += 1
@@ -460,7 +480,8 @@ class Watch(Auditable):
                 return f"all {count} answers to {f} were false; return the revision if it took effect"
         if "watch" in self.calls:
             for key, names in successes.items():
-                if FINAL_WATCH not in names:
+                is_scanned_preload = key in preloaded and "scan" in names
+                if FINAL_WATCH not in names and not is_scanned_preload:
                     return f"key {key}: no stream was read up to the last write, whose event may be lost"
         return ""
 

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Literal
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.judge import Results
@@ -32,7 +31,7 @@ from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
 from splitbrain.harness.shrink.shrunk_run import ShrunkRun
 from splitbrain.harness.shrink.summary import Size, Summary
-from splitbrain.harness.store import RunDirectory, Say, save
+from splitbrain.harness.store import RunDirectory, Say, save, save_keeping_time
 from splitbrain.harness.stored_runs.artefact import read_artefact
 
 
@@ -85,7 +84,7 @@ def shrink_to_scenario(
     signature = target.find_in(results)
     results = replace(results, command=replay_command(str(run.path), shrunk))
     assert signature is not None
-    _save_keeping_time(run.results, results)
+    save_keeping_time(run.results, results)
     shrunk_run = ShrunkRun(shrunk, run, results, signature)
     summary = add_comparison(summary, failure, test.tuning, _set_time_limit(run, shrunk.time_limit_s))
     summary = shrunk_run.save_summary(replace(summary, after=size, scenario=shrunk.scenario or None))
@@ -140,13 +139,6 @@ def _set_time_limit(run: RunDirectory, time_limit_s: float) -> Test:
     """
     artefact = read_artefact(run.path)
     test = replace(artefact.definition, time_limit_s=time_limit_s)
-    _save_keeping_time(run.definition, test)
+    save_keeping_time(run.definition, test)
     save(run.artefact, replace(artefact, definition=test))
     return test
-
-
-def _save_keeping_time(path: Path, content: Struct) -> None:
-    """Replace a file of a copied run. It keeps its time, from which listings take the run's length."""
-    written_s = path.stat().st_mtime
-    save(path, content)
-    os.utime(path, (written_s, written_s))

@@ -1,0 +1,190 @@
+"""Write many keys before the first fault, so that pages split, logs are compacted and snapshots come in pieces.
+
+Each key gets one update, which is part of the history. The workload's own check thus judges all later reads: those of a
+sample after each round (`run.preloaded_keys`), and those of every key in the last final phase.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import count
+from random import Random
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.coverage import describe_last_error
+from splitbrain.harness.checks.observations import Preload
+from splitbrain.harness.definition.revisions import REALISTIC_DATA
+from splitbrain.harness.definition.test import MAX_DRAWN_KEYS
+from splitbrain.harness.errors import EnvironmentFailure, UsageError
+from splitbrain.harness.run.actors import Actors
+from splitbrain.harness.run.exit_watch import start_after_expected_exits
+from splitbrain.harness.run.node_clients import NodeClients
+from splitbrain.harness.run.preloaded_keys import PreloadedKeys
+from splitbrain.harness.run.session import Session
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.store import save_keeping_time
+from splitbrain.harness.workloads.auditable import Auditable, NoSuccess
+from splitbrain.harness.workloads.base import HasStreamReads
+from splitbrain.harness.workloads.pace import find_first_value
+
+_DRAWN_S = 3.0
+"""How long a profile of `explore` preloads, from the first success on."""
+_MAX_DRAWN_STREAMS = 100
+"""The limit of such a preload if only a stream can show a key. That takes far longer than to write it."""
+
+_PROGRESS_INTERVAL_S = 5.0
+
+_QUICK_ATTEMPTS = 10
+"""How often a client may fail in a row before it slows down. A shard refuses some keys, but a follower all of them."""
+_MAX_BACK_OFF_S = 5.0
+"""After this long, the pauses of a failing client grow no more, since its node may become the leader."""
+
+
+async def preload_keys(session: Session, actors: Actors) -> None:
+    """Write the keys that the test asks for. Raises `EnvironmentFailure` if the cluster does not take them all."""
+    test = session.test
+    if not test.preload and not test.draws_preload:
+        return
+    warnings = session.environment.warnings
+    if test.tests_first_start:
+        warnings.add("preload", "no keys were preloaded, because this run tests the first start of an empty cluster")
+        return
+
+    workload = session.audited_workload
+    if workload is None or not test.has_revision(REALISTIC_DATA):  # a stored test may have been edited
+        raise UsageError(f"preload: it needs a built-in workload, and revision {REALISTIC_DATA} or later")
+    successes = session.successes
+    first_index = len(session.recorder)
+    writer = _Writer(session, workload, NodeClients(session, actors.driver, actors.workers))
+    with session.probing():
+        await writer.run()
+    events = session.recorder.peek(first_index)
+    preloaded = PreloadedKeys(workload, events, Random(f"{test.seed}/preload"))
+    written = len(writer.acknowledged)
+    session.preloaded = preloaded
+    session.observations.preload = Preload(preloaded.span, writer.acknowledged)
+    workload.preloaded_keys = frozenset(workload.keys(events))
+    session.skip_used_keys()
+    if test.fail_fast:
+        session.violation_watch.skip_new_events()
+    # Under this load the leader may move back and forth, which would look as if all nodes took updates.
+    successes.skip(len(events))
+
+    last_error = describe_last_error(short(writer.last_error), test.operation_timeout_s)
+    if test.preload and written < test.preload:
+        raise EnvironmentFailure(f"--preload {test.preload}: the cluster took only {written} keys; {last_error}")
+    if not written:
+        warnings.add("preload", f"no keys could be preloaded; {last_error}")
+    if test.draws_preload:
+        # Now, so that even a run that is killed can be replayed with as many keys.
+        save_keeping_time(session.directory.definition, replace(test, preload=written))
+
+
+class _Writer:
+    """Lets every client update fresh keys as fast as it can, until enough are acknowledged or none is for too long.
+
+    A key whose update has failed is not tried again: a second update could hide what became of the first.
+    """
+
+    def __init__(self, session: Session, workload: Auditable, clients: NodeClients) -> None:
+        self.acknowledged: set[Key] = set()
+        self.last_error = "none"
+        self._session = session
+        self._test = session.test
+        self._workload = workload
+        self._clients = clients
+        self._wanted = self._choose_key_count()
+        reserved = session.list_scripted_keys()
+        self._keys = (key for key in count(self._choose_first_key()) if key not in reserved)
+        self._pending = 0
+        self._end_s = math.inf
+        self._progress_s = clients.now_s()
+        """When an update last succeeded."""
+        self._reported_s = clients.now_s()
+        self._exit_count = len(session.cluster.exits.seen)
+
+    def _choose_key_count(self) -> int:
+        workload = self._workload
+        if self._test.preload:
+            return self._test.preload
+        if isinstance(workload, HasStreamReads) and workload.read_kind in workload.stream_reads:
+            return _MAX_DRAWN_STREAMS
+        return MAX_DRAWN_KEYS
+
+    def _choose_first_key(self) -> int:
+        first_key = self._session.pace.first_key
+        if self._session.environment.may_have_old_data:
+            # Keys begin at the time in milliseconds. A preload outruns that clock, and would take the next run's keys.
+            return first_key * 1000
+        return first_key
+
+    async def run(self) -> None:
+        say = self._session.environment.say
+        began_s = self._clients.now_s()
+        say(f"preloading {self._test.preload} keys" if self._test.preload else f"preloading keys for {_DRAWN_S:g} s")
+        await self._clients.on_all(range(self._test.concurrency), self._write_on)
+        say(f"preloaded {len(self.acknowledged)} keys in {self._clients.now_s() - began_s:.1f} s")
+
+    async def _write_on(self, thread: int) -> None:
+        clients = self._clients
+        failures = 0
+        succeeded_s = clients.now_s()
+        while not self._is_over():
+            self._report_progress()
+            if len(self.acknowledged) + self._pending >= self._wanted:
+                await clients.back_off(clients.now_s())  # a pending update may fail, and leave a key to this client
+            elif await self._write_key(thread):
+                failures = 0
+                succeeded_s = clients.now_s()
+            else:
+                failures += 1
+                await self._handle_exits()
+                if failures % _QUICK_ATTEMPTS == 0:
+                    clients.reconnect(thread)
+                # A client whose updates time out must not hold on to the last keys.
+                is_slow = clients.now_s() - succeeded_s >= self._test.operation_timeout_s
+                if failures >= _QUICK_ATTEMPTS or is_slow:
+                    await clients.back_off(max(succeeded_s, clients.now_s() - _MAX_BACK_OFF_S))
+
+    async def _write_key(self, thread: int) -> bool:
+        key = next(self._keys)
+        update = self._workload.build_preload(key, find_first_value(key) + 1, thread)
+        self._pending += 1
+        try:
+            await self._clients.perform(thread, update)
+        except NoSuccess as failure:
+            self.last_error = str(failure)
+            return False
+        finally:
+            self._pending -= 1
+        self._progress_s = self._clients.now_s()
+        if not self.acknowledged and not self._test.preload:
+            self._end_s = self._progress_s + _DRAWN_S
+        self.acknowledged.add(key)
+        return True
+
+    async def _handle_exits(self) -> None:
+        """Start the nodes that the adapter expects to exit, and stop waiting once no node is left."""
+        cluster = self._session.cluster
+        if len(cluster.exits.seen) == self._exit_count:
+            return
+        self._exit_count = len(cluster.exits.seen)
+        await start_after_expected_exits(cluster)
+        if len(await cluster.list_lost(self._test.nodes)) == len(self._test.nodes):
+            self._end_s = self._clients.now_s()
+
+    def _is_over(self) -> bool:
+        now_s = self._clients.now_s()
+        patience_s = self._test.recovery_limit_s
+        if not self.acknowledged:  # a new cluster may look healthy long before it accepts updates
+            patience_s = max(patience_s, self._test.timeouts.startup_timeout)
+        is_stalled = now_s - self._progress_s >= patience_s
+        return len(self.acknowledged) >= self._wanted or now_s >= self._end_s or is_stalled
+
+    def _report_progress(self) -> None:
+        now_s = self._clients.now_s()
+        if self._test.preload and now_s - self._reported_s >= _PROGRESS_INTERVAL_S:
+            self._reported_s = now_s
+            self._session.environment.say(f"preloaded {len(self.acknowledged)} of {self._test.preload} keys")
