@@ -27,6 +27,7 @@ from splitbrain.harness.nemesis.scenario import (
     WaitForUpdate,
     awaits_first_update,
 )
+from splitbrain.harness.run.data import create_workload
 from splitbrain.harness.run.fail_fast import ViolationWatch
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.run.preloaded_keys import PreloadedKeys
@@ -73,7 +74,7 @@ class Session:
         self.cluster.members.may_linger = bool(test.behaviour_revision)
         self.system_version = SystemVersion(test.system, system)
         self.observations = self._create_observations()
-        self.workload = test.new_workload()
+        self.workload = create_workload(test, system)
         self.audited_workload: Auditable | None = None
         """The workload, if the test has audits and the workload can take part."""
         if test.has_revision(CLOSING_AUDIT) and isinstance(self.workload, Auditable) and self.workload.is_auditable:
