@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from splitbrain.harness.checks.exercised import PointRow, list_warnings, rank_points, sum_point_rows
+from splitbrain.harness.checks.exercised import OMISSIONS, PointRow, list_warnings, rank_points, sum_point_rows
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import ELECTIONS, PROFILES
@@ -49,12 +49,13 @@ def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
     profiles = Counter(row.profile for row in rows if row.profile is not None)
     points = sum_points(rows)
     lacks_failover = any(row.expects_failover for row in rows) and not any(failovers)
+    warnings = _sum_warnings(rows) | list_warnings(lacks_failover, ELECTIONS in profiles, points)
     return SystemCoverage(
         failovers=min(sum(failovers), MAX_INTEGER) if failovers else None,
         profiles=dict(sorted(profiles.items())),
         points=points,
         points_left=None if points is None else sum(not row.hit for row in points),
-        warnings=_sum_warnings(rows) | list_warnings(lacks_failover, ELECTIONS in profiles, points),
+        warnings=warnings | _list_omissions(rows),
     )
 
 
@@ -68,6 +69,17 @@ def _sum_warnings(rows: Sequence[Row]) -> dict[str, str]:
         topic: f"{group[0].warnings[topic]} (in {group[0].run}; {len(group)} of {len(rows)} runs have such a warning)"
         for topic, group in by_topic.items()
     }
+
+
+def _list_omissions(rows: Sequence[Row]) -> dict[str, str]:
+    """Return a warning of each thing that all runs have omitted, with the advice that asks for the least."""
+    known = [row.omissions for row in rows if row.omissions is not None]
+    warnings = {}
+    for topic, problem in OMISSIONS.items():
+        if known and all(topic in omissions for omissions in known):
+            advice = min((omissions[topic] for omissions in known), key=len)
+            warnings[topic] = f"{problem}; {advice}"
+    return warnings
 
 
 def list_profiles(cell: Cell) -> set[str | None]:

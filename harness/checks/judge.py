@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from operator import attrgetter
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -81,6 +83,8 @@ class Results(msgspec.Struct, frozen=True):
     - `settings` are the settings of the system that were given or drawn.
     - `audit` says what clients looked at after the last fault.
     - `earlier_clusters` are the other clusters of a run that crashes first starts.
+    - `omissions` has advice for each of the `exercised.OMISSIONS` that applies.
+    - `preloaded` counts the keys that were written before the first fault.
     """
 
     verdict: Verdict
@@ -124,6 +128,8 @@ class Results(msgspec.Struct, frozen=True):
     last_point: str | UnsetType = UNSET
     audit: Audit | UnsetType = UNSET
     earlier_clusters: Sequence[EarlierCluster] | UnsetType = UNSET
+    omissions: Mapping[str, str] | UnsetType = UNSET
+    preloaded: int | UnsetType = UNSET
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -228,6 +234,7 @@ def _add_observations(results: Results, observations: RunObservations) -> Result
         programs=observations.programs,
         images=observations.images or UNSET,
         audit=observations.audit or UNSET,
+        preloaded=UNSET if observations.preload is None else len(observations.preload.keys),
         rounds=observations.rounds or UNSET,
         points=UNSET if observations.points is None else list_point_rows(observations.points, results.faults),
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
@@ -259,11 +266,23 @@ def _run_checks(
 
 def _omit_probes(events: Sequence[Event], observations: RunObservations) -> Sequence[Event]:
     """Return the events without those of probes, whose success does not show that the workload has tested anything."""
-    probes = {index for span in observations.probe_spans for index in span}
-    return [event for event in events if event.index not in probes] if probes else events
+    return _omit_spans(events, observations.probe_spans)
+
+
+def _omit_spans(events: Sequence[Event], spans: Sequence[range]) -> Sequence[Event]:
+    """Return the events whose indexes are in none of the spans, which follow each other."""
+    kept: list[Event] = []
+    position = 0
+    for span in spans:
+        kept += events[position : bisect_left(events, span.start, key=attrgetter("index"))]
+        position = bisect_left(events, span.stop, key=attrgetter("index"))
+    kept += events[position:]
+    return kept
 
 
 def _list_faults(events: Sequence[Event], observations: RunObservations) -> Sequence[FaultRow]:
+    if observations.preload is not None:  # its answers say nothing about clients around the first fault
+        events = _omit_spans(events, [observations.preload.span])
     if observations.is_first_start:  # no client can be answered before there is a cluster
         return [msgspec.structs.replace(row, unanswered=False) for row in fault_rows(events)]
     return fault_rows(events)
@@ -332,7 +351,21 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
     elif test.scenario and rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
         cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
         rows["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {cause}")
+
+    unread = _describe_unread(observations)
+    if unread and not rows and not is_invalid and checks["recovery"].verdict is Verdict.VALID:
+        rows["recovery"] = Check(Verdict.UNKNOWN, f"inconclusive: {unread}")
     return rows
+
+
+def _describe_unread(observations: RunObservations) -> str | None:
+    """Return what the last final phase had to read, but did not."""
+    preload = observations.preload
+    if preload is not None and preload.read_count < len(preload.keys):
+        return f"only {preload.read_count} of {len(preload.keys)} preloaded keys were read at the end"
+    if observations.without_final_reads:
+        return f"final reads failed at {', '.join(observations.without_final_reads)}, so the replicas may differ"
+    return None
 
 
 def _find_deciding_check(

@@ -15,7 +15,6 @@ from os.path import commonprefix
 from random import Random
 
 from splitbrain.checkers.damaged_values import mark_damaged
-
 from splitbrain.harness.clients.base import Client, Mismatch, Versioned
 from splitbrain.harness.clients.deletes import ask_for_deletes
 from splitbrain.harness.safety.escape import short

@@ -6,14 +6,19 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.audit import list_gaps
-from splitbrain.harness.checks.exercised import DAMAGE_WARNING, PROFILE, list_warnings
+from splitbrain.harness.checks.exercised import ACTIONS, DAMAGE_WARNING, PROFILE, list_warnings
 from splitbrain.harness.checks.judge import Results, add_warnings
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.definition.profiles import ELECTIONS, MIX
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.faults.data import REPLACED
+from splitbrain.harness.nemesis.faults.membership import MembershipFault
+from splitbrain.harness.nemesis.faults.transfer import TransferFault
+from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.substitution import describe_substitutions
+from splitbrain.harness.run.data import list_data_omissions
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.faults import list_custom_faults
 
 _MIN_NODES_FOR_FAILOVER = 3
 
@@ -36,7 +41,21 @@ def add_coverage(results: Results, test: Test, system: System, observations: Run
     if observations.substitutions:
         warnings["context"] = describe_substitutions(observations.substitutions)
     results = replace(results, failovers=failovers if system.has_leader else UNSET, expects_failover=expects_failover)
+    results = replace(results, omissions=_list_omissions(results, test, system, observations))
     return results if _is_cut_short(observations) else add_warnings(results, warnings)
+
+
+def _list_omissions(results: Results, test: Test, system: System, observations: RunObservations) -> dict[str, str]:
+    kinds = observations.successes.kinds if observations.successes else system.workload_calls
+    omissions = list_data_omissions(test, system, kinds)
+    # A graceful stop is left out: every system has one, so it would keep anyone from getting this advice.
+    actions = {MembershipFault.name, TransferFault.name, UpgradeFault.name, *list_custom_faults(system)}
+    if not any(row.proved and row.fault in actions for row in results.faults):
+        omissions[ACTIONS] = (
+            "use --nemesis explore:points-actions on real nodes, with an adapter that has its own `faults`, "
+            "`add_member` and `remove_member`, `transfer` or `upgrade_command`"
+        )
+    return omissions
 
 
 def list_cluster_warnings(results: Results, observations: RunObservations) -> dict[str, str]:

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from splitbrain.harness.checks.exercised import DELETES, SIZES
 from splitbrain.harness.clients.deletes import ERASE, REMOVE
 from splitbrain.harness.clients.padding import Padding
-from splitbrain.harness.definition.revisions import REALISTIC_DATA
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT, REALISTIC_DATA
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.support import find_max_value_bytes
@@ -35,6 +35,14 @@ def create_workload(test: Test, system: System) -> Workload:
 def get_padding(workload: Workload) -> Padding | None:
     """Return how the workload varies the sizes of its values, if it does."""
     return workload.padding if isinstance(workload, Register) else None
+
+
+def describe_unused_deletes(test: Test, system: System, workload: Workload) -> str | None:
+    """Return a warning if only the default revision of the pytest marker and `simulate` has prevented deletes."""
+    could_delete = isinstance(workload, Deleting) and workload.client_can_delete and system.can_delete
+    if not (could_delete and test.revision_number == CLOSING_AUDIT and test.simulates_programs):
+        return None
+    return f"the client can delete, but revision {CLOSING_AUDIT} has no deletes; set revision={REALISTIC_DATA}"
 
 
 def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> dict[str, str]:

@@ -83,6 +83,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     - `keeps` says which files remain after pruning: `all`, `results` or `row`.
     - `may_have_lost_violation` is None in rows of earlier releases, so read it through `may_hide_failure`.
     - `last_point` is unset in rows of earlier releases, so read it through `crash_point`.
+    - `omissions` is None in rows of earlier releases, and if the cluster never formed.
     """
 
     run: RunPath
@@ -119,6 +120,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     requests: Sequence[Request] | None = None
     warnings: Mapping[str, str] = {}
     last_point: str | msgspec.UnsetType | None = msgspec.UNSET
+    omissions: Mapping[str, str] | None = None
 
     @property
     def cites_log(self) -> bool:

@@ -110,6 +110,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     profile: Word | None = None
     points: Sequence[PointRow] | None = None
     warnings: Mapping[str, str] = {}
+    omissions: Mapping[str, str] | None = None
     requests: Sequence[Request] | None = None
     """None in the results of earlier releases."""
     excuses: Sequence[Excuse] = ()

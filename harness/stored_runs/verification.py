@@ -184,6 +184,7 @@ def _extract_coverage_fields(results: SavedResults) -> dict[str, Any]:
         "points": None if results.points is None else points,
         "requests": requests,
         "warnings": results.warnings,
+        "omissions": results.omissions,
         "last_point": msgspec.UNSET if results.has_legacy_messages else results.last_point,
     }
 

@@ -55,8 +55,12 @@ class Deleting(Auditable):
     """The name of the operation, and of the client's method."""
     may_delete = False
     """Set by the harness: whether the test and the adapter allow deletes."""
-    has_deletes: bool | None = None
-    """Whether the client has the method. That is not known until one has been opened."""
+    client_can_delete: bool | None = None
+    """None until a client has been opened."""
+
+    @property
+    def has_deletes(self) -> bool:
+        return self.may_delete and bool(self.client_can_delete)
 
     @abstractmethod
     def reflects(self, state: object, update: Template) -> bool:
@@ -72,8 +76,8 @@ class Deleting(Auditable):
         return [*kinds, self.delete_kind] if self.has_deletes else kinds
 
     async def carry_out(self, client: Client, operation: Event) -> Completion:
-        if self.may_delete and self.has_deletes is None:
-            self.has_deletes = self.delete_kind in await ask_for_deletes(client)
+        if self.varies_data and self.client_can_delete is None:
+            self.client_can_delete = self.delete_kind in await ask_for_deletes(client)
         return await super().carry_out(client, operation)
 
     async def call_delete(self, client: Client, *arguments: object) -> Completion:

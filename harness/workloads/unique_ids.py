@@ -21,6 +21,7 @@ class UniqueIds(ObjectWorkload, Auditable):
     name = "unique-ids"
     about = "generates identifiers; all are unique"
     calls = ("generate",)
+    has_independent_keys = False
     unit = "generator"
     final = "generate"
     is_prefix_closed = is_repeatable = is_auditable = True

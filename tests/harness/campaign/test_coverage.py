@@ -75,3 +75,11 @@ def test_pruning_keeps_the_points_that_were_tried(tmp_path):
         assert index.rows() == []
     prune_store(tmp_path, StoreBudget(days=1, disk_mb=0.001), now=1e10, say=pytest.fail)
     assert (tmp_path / ".points" / "etcd.json").exists()
+
+
+def test_a_campaign_warns_only_of_what_all_of_its_runs_omitted():
+    make = Rows()
+    rows = [make(omissions={"deletes": "add erase", "sizes": "add a size"}), make(omissions={"sizes": "add a size"})]
+    (coverage,) = measure_coverage([*rows, make()]).values()
+    assert list(coverage.warnings) == ["sizes"]
+    assert "add a size" in coverage.warnings["sizes"]

@@ -3,9 +3,9 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from splitbrain.checkers.damaged_values import describe_damage
 
 from splitbrain import System
+from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.harness.clients.padding import Padding
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.builtin.redis import Redis

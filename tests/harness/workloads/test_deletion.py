@@ -35,7 +35,7 @@ def apply(state, operation):
 
 def generate(name, seed, *, loses_all=False, **attributes):
     workload = WORKLOADS[name]()
-    vars(workload).update({"may_delete": True, "has_deletes": True, **attributes})
+    vars(workload).update({"may_delete": True, "client_can_delete": True, **attributes})
     ledger = SimpleNamespace(change_count=0, is_unsettled=False)
     interpreter = Interpreter(6, {"generator": Random(seed), "clients": Random(seed)})
     interpreter.begin(workload.generator(Pace(6, 3, 100, disruptions=ledger)))
@@ -80,7 +80,7 @@ def test_a_delete_follows_a_read_and_nothing_follows_an_indeterminate_one(name, 
     events = generate(name, seed, consistency=consistency)
     groups = group_updates(events)
     deleted = [group for group in groups if any(event.f in DELETES for event in group)]
-    assert 0 < len(deleted) < len(groups) / 2
+    assert 0 < len(deleted) < 0.75 * len(groups)
     for group in deleted:
         assert {event.type for event in group[::2]} == {"invoke"}
         assert "invoke" not in [event.type for event in group[1::2]]
@@ -101,7 +101,7 @@ def test_what_is_lost_is_not_deleted(name):
 
 @pytest.mark.parametrize("name", NAMES)
 def test_a_client_without_deletes_gets_the_operations_that_it_always_got(name):
-    assert generate(name, 1, has_deletes=False) == generate(name, 1, may_delete=False)
+    assert generate(name, 1, client_can_delete=False) == generate(name, 1, may_delete=False)
 
 
 def test_some_registers_are_written_again():

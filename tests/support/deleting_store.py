@@ -1,0 +1,99 @@
+"""Adapters of `deleting_server`. As a program, this file is a client process for it."""
+
+import json
+import os
+import socket
+import sys
+from pathlib import Path
+
+from splitbrain import System
+
+
+class OldClient:
+    def __init__(self, address, port):
+        self.connection = socket.create_connection((address, port), 2)
+        self.file = self.connection.makefile("rw")
+
+    def ask(self, *request):
+        print(json.dumps(request), file=self.file, flush=True)
+        return json.loads(self.file.readline())
+
+    def __getattr__(self, name):
+        return lambda *arguments: self.ask(name, *arguments)
+
+    def close(self):
+        self.file.close()
+        self.connection.close()
+
+
+class Client(OldClient):
+    def erase(self, key):
+        self.ask("erase", key)
+
+    def remove(self, key, element):
+        self.ask("remove", key, element)
+
+
+class CarelessClient(Client):
+    def write(self, key, value):
+        self.ask("write", key, value[:4999])
+
+    def erase(self, key):
+        self.ask("read", key)
+
+    def remove(self, key, element):
+        self.ask("read", key)
+
+
+class Store(System):
+    workloads = ("register", "cas-register", "set", "set-full")
+    settings = {"bug": ("none", "revives", "cuts", "forgets", "keeps-own")}  # noqa: RUF012
+    max_value_bytes = 5000
+    operation_timeout_s = 3
+    recovery_timeout_s = 5
+    client_class = Client
+
+    def files(self, node, nodes):
+        return {"server.py": Path(__file__).with_name("deleting_server.py").read_text()}
+
+    def command(self, node, nodes):
+        peers = [peer.address for peer in nodes if peer != node]
+        return [node.python, "server.py", str(node.port), node.data, self.tuning["bug"], *peers]
+
+    def client(self, node, nodes):
+        return self.client_class(node.address, node.port)
+
+
+class Eventual(Store):
+    version = "1.2.3"
+    promised_consistency = "eventual"
+    convergence_s = 1
+
+
+class Old(Store):
+    max_value_bytes = None
+    client_class = OldClient
+
+
+class OptedOut(Store):
+    can_delete = False
+
+
+class Careless(Store):
+    client_class = CarelessClient
+
+
+def serve_requests():
+    print(json.dumps({"type": "ready", "operations": ["read", "write", "cas", "erase"]}), flush=True)
+    for request in map(json.loads, sys.stdin):
+        try:
+            client = Client(os.environ["SPLITBRAIN_ADDRESS"], int(os.environ["SPLITBRAIN_PORT"]))
+            reply = {"type": "ok", "value": client.ask(request["f"], *request["args"])}
+            client.close()
+        except (OSError, ValueError) as error:
+            reply = {"type": "info", "error": str(error)}
+        print(json.dumps({"id": request["id"], **reply}), flush=True)
+
+
+if __name__ == "__main__":
+    serve_requests()
