@@ -45,6 +45,7 @@ nav:
       - Add faults, checks and roles: extending.md
       - Look for unknown bugs: explore.md
       - Choose a workload: workloads.md
+      - Test with deletes and large values: data.md
       - How a run notices damage: audits.md
       - Test watches and range reads: watches.md
       - Inject faults: faults.md
