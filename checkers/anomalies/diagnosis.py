@@ -29,10 +29,7 @@ from splitbrain.checkers.anomalies.missed_writes import (
     find_string_misses,
     is_grow_only,
 )
-from splitbrain.checkers.anomalies.resurrections import (
-    Resurrection,
-    find_register_resurrections,
-)
+from splitbrain.checkers.anomalies.resurrections import MissedDelete, find_missed_erases, find_missed_removes
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.checkers.history import NEVER, Key, Operation
@@ -203,13 +200,18 @@ class _RegisterAnomalies(_ValueAnomalies):
     def _find_misses(self) -> Sequence[Miss]:
         ops, model = self.original
         ops = [op for op in ops if is_update(op) or op.call_rank not in self._resurrections]
-        return list(find_register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned))
+        misses = find_register_misses(ops, self._initial, self._fault_times, counts_versions=model.versioned)
+        lagging = {miss.observer.call_rank for miss in self._missed_erases}
+        return [miss._replace(may_be_lost=False) if miss.read.call_rank in lagging else miss for miss in misses]
 
     @cached_property
-    def _resurrections(self) -> dict[int, Resurrection]:
-        """The erased values that were found again, by the call rank of the operation that found them."""
-        resurrections = find_register_resurrections(self.original.ops, self._initial)
-        return {resurrection.observer.call_rank: resurrection for resurrection in resurrections}
+    def _missed_erases(self) -> list[MissedDelete]:
+        return list(find_missed_erases(self.original.ops, self._initial, self._fault_times))
+
+    @cached_property
+    def _resurrections(self) -> dict[int, MissedDelete]:
+        """The erased values that came back, by the call rank of the operation that found them."""
+        return {miss.observer.call_rank: miss for miss in self._missed_erases if miss.is_resurrected}
 
     def _classify(self, op: Operation) -> AnomalyName | None:
         if op.call_rank in self._resurrections:
@@ -222,7 +224,7 @@ class _RegisterAnomalies(_ValueAnomalies):
         resurrection = self._resurrections.get(violation.blocked.call_rank)
         if resurrection is None:
             return ""
-        value, erase, observer = resurrection
+        value, erase, observer, _ = resurrection
         order = f"{describe_operation(observer)} after {describe_operation(erase)}"
         return f"{order}, and nothing wrote {format_value(value)} in between: a resurrected value"
 
@@ -417,11 +419,39 @@ class _SetAnomalies(KeyAnomalies):
             for miss in self.misses
         }
 
+    @cached_property
+    def _missed_removes(self) -> dict[tuple[Hashable, int], MissedDelete]:
+        """The removed elements that were found again, by element and call rank of the operation that found it."""
+        ops, model = self.original
+        misses = find_missed_removes(ops, as_elements(model.initial), self._fault_times)
+        return {(miss.value, miss.observer.call_rank): miss for miss in misses}
+
+    def _find_missed_remove(self, violation: Violation) -> MissedDelete | None:
+        if not violation.judge.projected_to:
+            return None
+        return self._missed_removes.get((violation.judge.projected_to[0], violation.blocked.call_rank))
+
+    @staticmethod
+    def _name_missed_remove(miss: MissedDelete) -> AnomalyName:
+        return AnomalyName.RESURRECTED_ELEMENT if miss.is_resurrected else AnomalyName.STALE_READ
+
+    def explain(self, violation: Violation) -> str:
+        miss = self._find_missed_remove(violation)
+        if miss is None:
+            return ""
+        order = f"{describe_operation(miss.observer)} after {describe_operation(miss.delete)}"
+        return f"{order}, and nothing added it in between: a {self._name_missed_remove(miss)}"
+
     def diagnose(self, violation: Violation) -> AnomalyName | None:
         """Name the anomaly of the element that the violation is about, else a read's unexpected or duplicate one."""
         blocked = violation.blocked
+        if miss := self._find_missed_remove(violation):
+            return self._name_missed_remove(miss)
         if violation.judge.projected_to:
-            return self._anomaly_by_element.get(violation.judge.projected_to[0])
+            element = violation.judge.projected_to[0]
+            # While a remove is pending, one replica may have applied it and another not.
+            is_being_removed = any(op.f == "remove" and op.value == element for op in violation.window)
+            return self._anomaly_by_element.get(element, AnomalyName.STALE_READ if is_being_removed else None)
         if blocked.f != "read":
             return None
         if _is_malformed(blocked) or AnomalyName.UNEXPECTED_VALUE in map(
@@ -439,6 +469,9 @@ class _SetAnomalies(KeyAnomalies):
         if violation.anomaly is None or _is_malformed(violation.blocked):
             return super().remove(violation, remainder)
         ignored = {element for element, name in self._anomaly_by_element.items() if name is violation.anomaly}
+        misses = self._missed_removes.values()
+        ignored.update(miss.value for miss in misses if self._name_missed_remove(miss) is violation.anomaly)
+        ignored.update(violation.judge.projected_to)
 
         def without_ignored(read: Operation) -> Operation:
             if violation.anomaly is AnomalyName.DUPLICATE or isinstance(read.result, frozenset):

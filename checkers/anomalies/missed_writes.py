@@ -327,17 +327,15 @@ def _find_gets_without(value: str, gets: Sequence[Operation]) -> list[Operation]
 
 
 def find_set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
-    """Yield a miss for each element that a read lacks, with the last such read. Ignores elements that are removed."""
-    removed = {op.value for op in interruptible(ops) if op.f == "remove"}
-    adds = {
-        op.value: op for op in interruptible(ops) if op.f == "add" and op.status != "fail" and op.value not in removed
-    }
+    """Yield a miss for each element that a read lacks before any remove of it is called, with the last such read."""
+    first_remove = {op.value: op.call_rank for op in interruptible(ops[::-1]) if op.f == "remove"}
+    adds = {op.value: op for op in interruptible(ops) if op.f == "add" and op.status != "fail"}
     reads = [op for op in interruptible(ops) if op.f == "read" and op.status == "ok" and op.returned]
     evidence = sorted([*reads, *(add for add in adds.values() if add.returned)], key=_return_rank, reverse=True)
     present_since: dict[Hashable, float] = {}
     already_read: set[Hashable] = set()
     last_miss: dict[Hashable, tuple[Operation, Symptom]] = {}
-    missing: set[Hashable] = set()
+    still_missing: set[Hashable] = set()
     for read in interruptible(reads):
         while evidence and evidence[-1].return_rank < read.call_rank:
             op = evidence.pop()
@@ -345,7 +343,10 @@ def find_set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
             present_since |= dict.fromkeys(observed - present_since.keys(), return_time(op))
             if op.f == "read":
                 already_read |= observed
-        if not (missing := present_since.keys() - as_elements(read.result)):
+        absent = present_since.keys() - as_elements(read.result)
+        missing = {element for element in absent if read.return_rank < first_remove.get(element, NEVER)}
+        still_missing = (still_missing & absent) | missing
+        if not missing:
             continue
         newest_call = max((adds[element].call_rank for element in as_elements(read.result) & adds.keys()), default=-1)
         for element in missing:
@@ -353,7 +354,7 @@ def find_set_misses(ops: Sequence[Operation]) -> Iterator[Miss]:
             last_miss[element] = read, (symptoms | Symptom.GAP if adds[element].return_rank < newest_call else symptoms)
     for element, (read, symptoms) in last_miss.items():
         age = call_time(read) - present_since[element]
-        is_missing_at_end = element in missing
+        is_missing_at_end = element in still_missing
         yield Miss(read, adds[element], age, 0 if is_missing_at_end else age, is_missing_at_end, symptoms)
 
 

@@ -10,17 +10,19 @@ at equal times, calls come before returns.
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import count
 from math import isfinite
 from numbers import Real
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.columnar.arrays import group_by_key
+from splitbrain.checkers.history.columnar.codes import TYPE_BITS
 from splitbrain.checkers.history.columnar.columns import (
     Columns,
     LazyOperations,
@@ -34,6 +36,7 @@ from splitbrain.checkers.history.columnar.values import nesting_depth
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
 from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import (
+    NEMESIS,
     NEVER,
     STATUSES,
     UNKNOWN_PROCESS,
@@ -51,11 +54,18 @@ MIN_LAZY_OPERATIONS = 100  # for fewer, building every operation is cheaper than
 _call_rank = attrgetter("call_rank")
 
 
+class FaultEvent(NamedTuple):
+    """An event of the nemesis: its position among the calls and returns, and the name of its operation."""
+
+    rank: int
+    name: str
+
+
 class History:
     """A well-formed history: operations in the order in which they were called.
 
     Create a history with `History.of_events` or `History.of_operations`, which raise HistoryError for malformed input.
-    Nemesis events are dropped. The constructor and its `columns` argument are internal.
+    Nemesis events are no operations. The constructor, `columns` and `faults` are internal.
 
     The history puts all calls (invocations) and returns (completions) in one order. Each operation stores its two
     positions in that order as `call_rank` and `return_rank`.
@@ -65,12 +75,18 @@ class History:
     """
 
     def __init__(
-        self, operations: Sequence[Operation], source: str, columns: "Columns | None" = None, note: str = ""
+        self,
+        operations: Sequence[Operation],
+        source: str,
+        columns: "Columns | None" = None,
+        note: str = "",
+        faults: Sequence[FaultEvent] = (),
     ) -> None:
         self.operations = operations
         self.source = source
         self.columns = Columns.of(operations, events_by_rank(operations)) if columns is None else columns
         self.note = note
+        self.faults = faults
 
     @classmethod
     def of_events(cls, events: Iterable[Event], source: str = "history") -> "History":
@@ -97,7 +113,7 @@ class History:
         recorded = RecordedOperations(recording, pairs.calls, pairs.ends)
         operations = materialize_if_short(recorded)
         columns = Columns(operations, *recorded.key_column(), pairs.events)
-        return cls(operations, recording.source, columns, recording.describe_disorder())
+        return cls(operations, recording.source, columns, recording.describe_disorder(), _list_faults(recording))
 
     @classmethod
     def of_operations(cls, operations: Iterable[Operation], source: str = "history") -> "History":
@@ -139,7 +155,7 @@ class History:
     def part(self, places: Sequence[int]) -> "History":
         """Return the history of only the operations at the indexes `places`, which must be ascending."""
         operations = materialize_if_short(self.at(places))
-        return History(operations, self.source, self.columns.part(operations, places))
+        return History(operations, self.source, self.columns.part(operations, places), faults=self.faults)
 
     def by_key(self) -> Iterator["History"]:
         """Yield the history of each key, starting with the key that has the fewest operations. O(n)."""
@@ -154,7 +170,7 @@ class History:
         Operations that are pending at that moment become indeterminate.
         """
         operations = materialize_if_short(prefix_operations(self.operations, self.operations[last].return_rank))
-        return History(operations, self.source, self.columns.prefix(operations, ~last))
+        return History(operations, self.source, self.columns.prefix(operations, ~last), faults=self.faults)
 
     def place_of(self, operation: Operation) -> int:
         """Return the index of the operation of this history that has the same call rank. O(log n)."""
@@ -186,7 +202,23 @@ class KeySplit:
         operations = select_operations(self.whole.operations, indexes)
         if not lazily or len(indexes) < MIN_LAZY_OPERATIONS:
             operations = materialize_if_short(operations)
-        return History(operations, self.whole.source, self.whole.columns.at(operations, indexes, events))
+        columns = self.whole.columns.at(operations, indexes, events)
+        return History(operations, self.whole.source, columns, faults=self.whole.faults)
+
+
+def _list_faults(recording: Recording) -> list[FaultEvent]:
+    """Return the events of the nemesis, in order."""
+    nemesis = recording.processes.get(NEMESIS)
+    if nemesis is None:
+        return []
+    names = list(recording.names)
+    faults = []
+    rank = -1
+    with suppress(ValueError):  # there is no further event
+        while True:
+            rank = recording.process.index(nemesis, rank + 1)
+            faults.append(FaultEvent(rank, str(names[recording.code[rank] >> TYPE_BITS])))
+    return faults
 
 
 def prefix_operations(operations: Sequence[Operation], rank: int) -> Sequence[Operation]:

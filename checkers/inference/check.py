@@ -24,7 +24,12 @@ from splitbrain.checkers.linearizability.keys import has_completed_operation
 from splitbrain.checkers.linearizability.results import combine_results
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.multi_register import parse_micro_ops
-from splitbrain.checkers.models.properties import EVENTUAL, EVENTUAL_DATATYPES, TOTAL_QUEUE, choose_consistency
+from splitbrain.checkers.models.properties import (
+    EVENTUAL,
+    EVENTUAL_DATATYPES,
+    TOTAL_QUEUE,
+    choose_consistency,
+)
 from splitbrain.checkers.models.replies.normalize import mark_final_reads, normalize_history, refusal_detector
 from splitbrain.checkers.models.replies.types import ReplySurvey
 from splitbrain.checkers.models.transactions import RW_REGISTER, guess_transaction_model
@@ -95,7 +100,8 @@ class ModelCheck(Struct, frozen=True):
         if self.negative_balances and name != "bank":
             raise ModelError(f"{history.source}: --negative-balances is for the model bank, not {name}; omit it")
         consistency = choose_consistency(history, models.get(name), self.consistency)
-        outcome = self._confirm_in_time_order(self._check_with_ties(history, self.loaded.ties, name), name)
+        chosen = replace(self, consistency=consistency)
+        outcome = chosen._confirm_in_time_order(chosen._check_with_ties(history, self.loaded.ties, name), name)
         outcome = replace(outcome, consistency=consistency)
         if outcome.result.question:
             raise ModelError(outcome.result.question)
@@ -131,7 +137,8 @@ class ModelCheck(Struct, frozen=True):
         """Return the model that fits the history. With an isolation level, it is one of transactions."""
         history = self.loaded.history
         transactional = guess_transaction_model(history) if self.isolation else None
-        return transactional or models.guess(history, counted=self.counts_versions)
+        name = transactional or models.guess(history, counted=self.counts_versions)
+        return "cas-register" if name == "versioned-register" and self.consistency == EVENTUAL else name
 
     def _suggest_isolation(self, name: str) -> Iterator[str]:
         """Yield a hint if transactions were guessed to be those of a model without isolation levels."""
@@ -183,7 +190,7 @@ class ModelCheck(Struct, frozen=True):
 
     def _check_history(self, history: History, name: str) -> ModelResult:
         """Check the history against the named model; key by key if the keys have different initial values."""
-        if self.loaded.final_events and name in EVENTUAL_DATATYPES:
+        if self.loaded.final_events and (name in EVENTUAL_DATATYPES or self.consistency == EVENTUAL):
             history = mark_final_reads(history, self.loaded.final_events)
         if not self.initial.differs_by_key(name, self.loaded):
             return self._check_with_initial(history, name, self.initial.for_model(name, self.loaded))
@@ -241,6 +248,7 @@ class ModelCheck(Struct, frozen=True):
         all_keys = self.all_keys
         meter = self.meter
         has_versions = self.is_guessed and not (self.counts_versions or self.isolation) and _has_versions(history, name)
+        has_versions = has_versions and self.consistency != EVENTUAL
         if has_versions and not self.results:
             name, result = check_versions(
                 history, initial, engine=engine, all_keys=all_keys, meter=meter, survey=survey

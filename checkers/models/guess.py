@@ -70,7 +70,9 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
         return WATCH
     if synonyms := _choose_synonyms(names):
         renamed = [replace(op, f=synonyms.get(op.f, op.f)) for op in operations]
-        return guess(renamed, counted=counted)
+        name = guess(renamed, counted=counted)
+        # Final reads ask for eventual consistency, which ignores versions.
+        return "cas-register" if FINAL_READ in names and name == "versioned-register" else name
     if names <= LOG_OPERATIONS and any(op.f in ("send", "poll") or has_log_steps(op.value) for op in examples):
         return LOG
     known = [
@@ -101,6 +103,8 @@ def guess(operations: History | Iterable[Operation], *, counted: bool = False) -
 
 def _choose_synonyms(names: set[str]) -> dict[str, str]:
     """Return the translation of get, set and put: for `kv` if it has all other operations, and else for a register."""
+    if FINAL_READ in names and names <= {FINAL_READ, "read", "remove"}:  # nothing here is specific to a register
+        return {}
     for model in ("kv", "register"):
         known = CANDIDATES[model][0]
         synonyms = find_synonyms(names, known)

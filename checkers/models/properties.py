@@ -19,6 +19,7 @@ LINEARIZABLE = "linearizable"
 EVENTUAL = "eventual"
 CONSISTENCIES = (LINEARIZABLE, EVENTUAL)
 EVENTUAL_DATATYPES = ("set", "counter")
+EVENTUAL_MODELS = (*EVENTUAL_DATATYPES, "register", "cas-register")
 BROADCAST = "broadcast"
 """Another name of a set's `add`."""
 FINAL_READ = "final-read"
@@ -110,7 +111,7 @@ def choose_consistency(history: History, model: Model, requested: str | None) ->
         return requested
     is_weaker = is_property_model(model) or hooks.claim or hooks.has_isolation_levels(model)
     if is_weaker or requested in RELAXATIONS or (requested == EVENTUAL and not hooks.eventual):
-        advice = f"omit it, or use the model {WATCH if requested in RELAXATIONS else 'set or counter'}"
+        advice = f"omit it, or use the model {WATCH if requested in RELAXATIONS else 'set, counter or cas-register'}"
         raise ModelError(f"{history.source}: --consistency {requested} is not for the model {model.name}; {advice}")
     return requested
 
@@ -123,9 +124,9 @@ def relax(model: Model, consistency: str | None) -> Model:
 
 
 def eventual(model: Model) -> Model:
-    """Return the eventually consistent form of a built-in set or counter."""
+    """Return the eventually consistent form of a built-in set, counter or register."""
     name = hooks_of(model).eventual
-    return Model(name, model.initial, _refuse_step, datatype=name, operations=frozenset({"add", "read"}))
+    return Model(name, model.initial, _refuse_step, datatype=name, operations=model.operations - {"contains"})
 
 
 def _build_model(name: str, initial: object, operations: frozenset[str]) -> Model:

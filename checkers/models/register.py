@@ -22,7 +22,9 @@ from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.history.operation import NEVER, Key, Operation
 from splitbrain.checkers.models.hints import Observation, Update, stale_read_finder
+from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, Step, freeze_initial
+from splitbrain.checkers.models.properties import FINAL_READ
 
 READS = frozenset({"read"})
 WRITES = frozenset({"write"})
@@ -153,6 +155,9 @@ def _cas_register_step(value: State, operation: Operation) -> State | Illegal:
     if operation.status == "fail":
         return value if value != old and operation.actual in (UNSET, value) else ILLEGAL
     return new if value == old else ILLEGAL
+
+
+Hooks(eventual="eventual-register", implies_eventual=frozenset({FINAL_READ})).attach_to(_cas_register_step)
 
 
 def _relaxed_step(value: State, operation: Operation) -> State | Illegal:

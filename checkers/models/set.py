@@ -59,6 +59,7 @@ from splitbrain.checkers.models.properties import BROADCAST, FINAL_READ
 from splitbrain.checkers.models.register import register
 from splitbrain.checkers.models.replies.normalize import normalize_replies
 from splitbrain.checkers.models.schema import LIST, NULL, NUMBER, Field, Schema, type_of
+from splitbrain.checkers.models.set_order import order_with_removes
 
 READS = frozenset({"contains", "read"})
 ABSENT = 0
@@ -77,7 +78,11 @@ def set_model(initial: object = None) -> Model:
         operations=frozenset({"add", "remove", "contains", "read"}),
         reads=READS,
         satisfiable=collection_satisfiable(start),
-        likely_order=lambda operations: _order_by_reads(operations) or _order_by_elements(operations, start),
+        likely_order=lambda operations: (
+            _order_by_reads(operations)
+            or _order_by_elements(operations, start)
+            or order_with_removes(operations, start)
+        ),
         projections=_make_element_projections(start),
         find_anomaly=_set_anomaly_finder(start),
     )
@@ -190,9 +195,24 @@ def _set_anomaly_finder(initial: frozenset[Hashable]) -> FindAnomaly:
             key=lambda anomaly: _return_rank(anomaly.blocked),
             default=None,
         )
-        return first or find_order_anomaly([*changes, *reads])
+        return first or _find_order_anomaly_of_kept_elements([*changes, *reads])
 
     return find_anomaly
+
+
+def _find_order_anomaly_of_kept_elements(operations: Sequence[Operation]) -> Anomaly | None:
+    """Apply `find_order_anomaly` to the elements that are never removed, which form a grow-only set."""
+    removed = {op.value for op in interruptible(operations) if op.f == "remove"}
+    if not removed:
+        return find_order_anomaly(operations)
+    adds = [op for op in operations if op.f == "add" and op.value not in removed]
+    reads = [replace(op, result=as_elements(op.result) - removed) for op in interruptible(operations) if op.f == "read"]
+    anomaly = find_order_anomaly([*adds, *reads])
+    if anomaly is None:
+        return None
+    originals = {op.call_rank: op for op in operations}
+    core = tuple(originals[op.call_rank] for op in anomaly.core)
+    return anomaly._replace(core=core, blocked=originals[anomaly.blocked.call_rank])
 
 
 def _find_duplicated(reads: Iterable[Operation]) -> Anomaly | None:

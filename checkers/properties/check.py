@@ -10,7 +10,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_key, one_line, pluralize
 from splitbrain.checkers.history.times import TimeSpan
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.properties import eventual, log, total_queue
+from splitbrain.checkers.properties import eventual, eventual_register, log, total_queue
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 from splitbrain.checkers.properties.watch import check as watch
 from splitbrain.checkers.result import Result, Verdict
@@ -42,6 +42,10 @@ _CHECKERS = {
     "eventual-set": _Checker(
         eventual.find_set_violations,
         "the final reads have every acknowledged element; earlier reads were not checked",
+    ),
+    "eventual-register": _Checker(
+        eventual_register.find_violations,
+        "the final reads of each key agree on the outcome of one of its updates; earlier reads could be stale",
     ),
     "eventual-counter": _Checker(
         eventual.find_counter_violations,

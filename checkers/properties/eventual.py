@@ -1,13 +1,12 @@
 """Eventually consistent sets and counters, as in Maelstrom's g-set, broadcast, g-counter and pn-counter workloads.
 
-Only final reads are checked. They begin after the last update of their key, and are recorded as `final-read`. In a
-history without that name, a read is final if it is the last operation of its process on the key.
+Only final reads are checked; `convergence` says which they are.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from itertools import chain
 from math import gcd
-from typing import NamedTuple
 
 from splitbrain.checkers.budget import BudgetExceededError, check_deadline, interruptible
 from splitbrain.checkers.history import History, Operation
@@ -15,81 +14,90 @@ from splitbrain.checkers.history.display import format_value, format_values
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.models.hints import as_elements
-from splitbrain.checkers.models.properties import FINAL_READ
-from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided, require_written_type
+from splitbrain.checkers.properties.convergence import Replicated, check_final_reads
+from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, require_written_type
 
 MAX_SUM_BITS = 1 << 24
 MAX_DISTINCT_SUMS = 1 << 18
-UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end with one"
 
-
-class _Object(NamedTuple):
-    """The operations on one key. `reads` are the successful ones. `history` has all keys."""
-
-    history: History
-    model: Model
-    adds: Sequence[Operation]
-    reads: Sequence[Operation]
-
-
-_CheckRead = Callable[[Operation], Finding | None]
+_CheckRead = Callable[[Operation], Contradiction | None]
 
 
 def find_set_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
     """Yield a finding for each set whose final reads are not known to be complete."""
-    return _find_violations(history, model, _make_set_check)
+    if any(op.f == "remove" for op in history.columns.examples):
+        yield Caveat("an element that a process tried to remove could be absent")
+    yield from check_final_reads(history, model, _find_set_contradictions)
 
 
 def find_counter_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
     """Yield a finding for each counter whose final reads are not known to be complete."""
-    return _find_violations(history, model, _make_counter_check)
+    return check_final_reads(history, model, _find_counter_contradictions)
 
 
-def _find_violations(
-    history: History, model: Model, make_check: Callable[[_Object], _CheckRead]
-) -> Iterator[Finding | Caveat]:
-    if not history:
+def _find_set_contradictions(subject: Replicated) -> Iterator[Contradiction]:
+    yield from filter(None, map(_make_set_check(subject), subject.final))
+
+    updates_by_element = defaultdict[Hashable, list[Operation]](list)
+    for op in interruptible(subject.updates):
+        if op.status != "fail":
+            updates_by_element[op.value].append(op)
+    removed = [updates for updates in updates_by_element.values() if any(op.f == "remove" for op in updates)]
+    if not removed:
         return
-
-    marked = sum(op.recorded_as == FINAL_READ for op in history)
-    checked = 0
-    # A process that crashed never came to its final read.
-    crashed = {process for process, op in {op.process: op for op in history}.items() if op.status == "info"}
-    for part in history.by_key():
-        operations = list(part)
-        key = part.columns.keys[0]
-        adds = [op for op in operations if op.f == "add"]
-        reads = [op for op in operations if op.f == "read" and op.status == "ok"]
-        updated = max((op.return_rank if op.returned else op.call_rank for op in adds), default=-1)
-        if marked:
-            last = [op for op in operations if op.recorded_as == FINAL_READ]
-        else:
-            last = list({op.process: op for op in operations if op.process not in crashed}.values())
-        late = [op for op in last if op.f == "read" and op.call_rank > updated]
-        final = sorted((op for op in late if op.status == "ok"), key=lambda op: op.call_rank, reverse=True)
-        if not final:
-            yield Undecided(key, "there is no final read after the last update, so a loss would go undetected")
-            continue
-        checked += len(final)
-        findings = zip(final, map(make_check(_Object(history, model, adds, reads)), final), strict=True)
-        read, finding = next(((read, finding) for read, finding in findings if finding), (None, None))
-        # Unless every process ends with a read, a process may just have stopped before the replicas converged.
-        if read is not None and read is not final[0] and not marked and len(late) < len(last):
-            yield Undecided(key, f"[{read}] is wrong if it is a final read, but a later read is not; {UNMARKED_ADVICE}")
-        elif finding is not None:
-            yield finding
-    if (skipped := marked - checked) > 0:
-        verb, subject = ("was", "it") if skipped == 1 else ("were", "they")
-        cause = f"{subject} failed, timed out or began before the last update"
-        yield Caveat(f"{skipped} of {marked} marked final reads {verb} not checked, since {cause}")
+    members = {read.call_rank: as_elements(read.result) for read in interruptible(subject.reads)}
+    for updates in interruptible(removed):
+        yield from _check_removed_element(subject, updates, members)
 
 
-def _make_set_check(subject: _Object) -> _CheckRead:
+def _check_removed_element(
+    subject: Replicated, updates: Sequence[Operation], members: Mapping[int, frozenset[Hashable]]
+) -> Iterator[Contradiction]:
+    """Yield the final reads that have the element although it must be gone, and then one that differs from another.
+
+    `updates` are the element's adds and removes, and `members` has the result of each read by its call rank.
+    """
+    element = updates[0].value
+    name = format_value(element)
+
+    def has_element(read: Operation) -> bool:
+        return element in members[read.call_rank]
+
+    holders = list(filter(has_element, subject.final))
+    if not holders:
+        return
+    adds = [op for op in updates if op.f == "add"]
+    removes = [op for op in updates if op.f == "remove"]
+    # If the element was there initially, reading it does not show that the add had arrived.
+    is_initial = element in as_elements(subject.model.initial)
+    if not is_initial and (deletion := subject.prove_deletion(adds, removes, has_element)):
+        read = holders[0]
+        cause = f"process {deletion[-1].process} had read and then removed it"
+        sentence = f"the final read of process {read.process} has {name}, although {cause}: a resurrected element"
+        yield Contradiction(read.key, AnomalyName.RESURRECTED_ELEMENT, sentence, read, deletion)
+
+    indeterminate = {op.f == "add" for op in updates if op.status == "info"}
+    if dissent := subject.find_dissent(has_element, indeterminate):
+        read, other = dissent
+        lacking, holder = sorted(dissent, key=has_element)
+        contrast = f"but that of process {lacking.process} lacks it"
+        sentence = f"the final read of process {holder.process} has {name}, {contrast}: diverged replicas"
+        yield Contradiction(read.key, AnomalyName.DIVERGED_REPLICAS, sentence, read, [*updates, other])
+
+
+def _find_counter_contradictions(subject: Replicated) -> Iterator[Contradiction]:
+    return filter(None, map(_make_counter_check(subject), subject.final))
+
+
+def _make_set_check(subject: Replicated) -> _CheckRead:
     """Return the check of a final read: it has every element that was known by then, and none that was never tried.
 
-    As in Jepsen's `set-full`, an element is known once it is acknowledged or read. Reads may repeat elements.
+    As in Jepsen's `set-full`, an element is known once it is acknowledged or read. Reads may repeat elements, and
+    lack those that may have been removed.
     """
-    history, model, adds, reads = subject
+    history, model, updates, reads, *_ = subject
+    adds = [op for op in updates if op.f == "add"]
+    removed = {op.value for op in updates if op.f == "remove" and op.status != "fail"}
     initial = as_elements(model.initial)
     attempted = initial | {op.value for op in adds}
     known: dict[object, Operation] = {op.value: op for op in adds if op.status == "ok"}
@@ -101,7 +109,7 @@ def _make_set_check(subject: _Object) -> _CheckRead:
             known |= dict.fromkeys(unconfirmed & elements, read)
             unconfirmed -= elements
 
-    def check_read(read: Operation) -> Finding | None:
+    def check_read(read: Operation) -> Contradiction | None:
         if not isinstance(read.result, tuple | frozenset | None):
             raise ModelError(f"{history.where(read)}: read returned {format_value(read.result)}; expected a list")
         elements = as_elements(read.result)
@@ -111,8 +119,9 @@ def _make_set_check(subject: _Object) -> _CheckRead:
             written = chain(initial, (op.value for op in history if op.f == "add"))
             results = (op.result for op in history if op.f == "read" and op.status == "ok")
             require_written_type(history, read, unexpected[0], written, chain.from_iterable(map(as_elements, results)))
-        lost = {value: op for value, op in known.items() if value not in elements and op.return_rank < read.call_rank}
-        if missing := [*lost, *sorted(initial - elements - lost.keys(), key=repr)]:
+        excused = elements | removed
+        lost = {value: op for value, op in known.items() if value not in excused and op.return_rank < read.call_rank}
+        if missing := [*lost, *sorted(initial - excused - lost.keys(), key=repr)]:
             sentence = f"{subject} lacks {format_values(missing)}: a lost element"
             return Contradiction(read.key, AnomalyName.LOST_ELEMENT, sentence, read, [*lost.values()][:1])
         if unexpected:
@@ -123,9 +132,9 @@ def _make_set_check(subject: _Object) -> _CheckRead:
     return check_read
 
 
-def _make_counter_check(subject: _Object) -> _CheckRead:
+def _make_counter_check(subject: Replicated) -> _CheckRead:
     """Return the check of a final read: it is the sum of the acknowledged additions and some indeterminate ones."""
-    history, model, adds, _ = subject
+    history, model, adds, *_ = subject
     possible = [op for op in adds if op.status != "fail"]
     if wrong := next((op for op in possible if type(op.value) is not int), None):
         raise ModelError(f"{history.where(wrong)}: a counter adds integers, not {format_value(wrong.value)}")
@@ -137,7 +146,7 @@ def _make_counter_check(subject: _Object) -> _CheckRead:
     # Leaving out a negative amount is the same as adding its magnitude to the lowest total.
     is_sum = _make_subset_sum_test([abs(amount) for amount in amounts])
 
-    def check_read(read: Operation) -> Finding | None:
+    def check_read(read: Operation) -> Contradiction | None:
         total = read.result
         if type(total) is not int:
             raise ModelError(f"{history.where(read)}: read returned {format_value(total)}; expected an integer")

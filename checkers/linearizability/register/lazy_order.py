@@ -2,7 +2,7 @@
 
 A complete search tries every subset of the indeterminate updates. Most of them are spare: no reply has their value, so
 they matter only to fill a gap in the versions, or to explain an absence. This depth-first search takes a spare update
-only if it is stuck, and then the oldest. It gives up after a number of steps that is linear in the history.
+only if it is stuck, and then the oldest.
 """
 
 from collections import defaultdict
@@ -12,29 +12,22 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.budget import check_deadline, interruptible
+from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, Operation
+from splitbrain.checkers.models.backtracking import Move, Progress, find_order
 from splitbrain.checkers.models.model import ILLEGAL, Model, State
 from splitbrain.checkers.models.register import cell_access, is_erase, is_update, value_after
 
-MAX_STEPS_PER_OPERATION = 200
-
 
 class _Position(NamedTuple):
-    """A partial linearization. Of the first `called` required operations, only the `pending` ones are not in it."""
+    """The state after a partial linearization, the spare updates in it, and its last required update."""
 
     state: State
-    called: int
-    pending: tuple[int, ...]
-    used_spares: frozenset[int]
+    used_spares: frozenset[int] = frozenset()
     last_update: int | None = None
 
 
-class _Move(NamedTuple):
-    """Operations that extend a partial linearization, and the position after them."""
-
-    operations: Sequence[Operation]
-    position: _Position
+_Move = Move[_Position]
 
 
 def find_lazy_order(operations: Sequence[Operation], model: Model) -> list[Operation] | None:
@@ -51,7 +44,6 @@ class _Search:
 
     def __init__(self, operations: Sequence[Operation], model: Model) -> None:
         self._model = model
-        self._steps_left = MAX_STEPS_PER_OPERATION * len(operations)
         observers = defaultdict[State, list[Operation]](list)
         for op in interruptible(operations):
             for value in _list_observed_values(op):
@@ -67,10 +59,8 @@ class _Search:
             else:
                 self._spares.append(op)
 
-        self._observers = defaultdict[State, list[int]](list)
-        for index, op in enumerate(self._required):
-            for value in _list_observed_values(op):
-                self._observers[value].append(index)
+        self._observed = [_list_observed_values(op) for op in interruptible(self._required)]
+        self._last_observer = {value: index for index, values in enumerate(self._observed) for value in values}
 
     @staticmethod
     def _complete(update: Operation, observers: Sequence[Operation]) -> Operation:
@@ -81,97 +71,68 @@ class _Search:
 
     def run(self) -> list[Operation] | None:
         """Return the operations in a legal order, or None."""
-        start = self._admit_calls(_Position(self._model.initial, 0, (), frozenset()))
-        path = [(_Move((), start), self._list_moves(start))]
-        seen = {start}
-        while path and self._steps_left > 0:
-            check_deadline(1)
-            last, moves = path[-1]
-            if not last.position.pending:
-                return [op for move, _ in path for op in move.operations]
-            move = next(moves, None)
-            if move is None:
-                path.pop()
-            elif move.position not in seen:
-                seen.add(move.position)
-                path.append((move, self._list_moves(move.position)))
-        return None
+        return find_order(self._required, _Position(self._model.initial), self._list_moves)
 
-    def _find_deadline(self, pending: Sequence[int]) -> int:
-        """Return the rank before which the next operation must have been called."""
-        return min((self._required[index].return_rank for index in pending), default=NEVER)
-
-    def _admit_calls(self, position: _Position) -> _Position:
-        """Return the position in which every operation that may come next is pending."""
-        called = position.called
-        deadline = self._find_deadline(position.pending)
-        while called < len(self._required) and self._required[called].call_rank < deadline:
-            deadline = min(deadline, self._required[called].return_rank)
-            called += 1
-        return position._replace(called=called, pending=(*position.pending, *range(position.called, called)))
-
-    def _list_moves(self, position: _Position) -> Iterator[_Move]:
+    def _list_moves(self, progress: Progress, position: _Position) -> Iterator[_Move]:
         """Yield ways to linearize one more required operation, the most likely first."""
-        candidates = sorted(position.pending, key=lambda index: _rank_candidate(self._required[index]))
-        waiting = self._list_waiting_observers(position)
+        candidates = sorted(progress.pending, key=lambda index: _rank_candidate(self._required[index]))
+        waiting = self._list_waiting_observers(progress, position)
         for index in candidates:
             op = self._required[index]
             if is_update(op) and waiting not in ([], [index]):
                 continue  # it would overwrite a value that is still needed
-            if move := self._try_operation(_Move((), position), index):
+            if move := self._try_operation(Move((), progress, position), index):
                 yield move
                 if not is_update(op):
                     return  # nothing is gained by postponing a legal read
         if waiting:
             return
-        for detour in self._list_detours(position):
+        for detour in self._list_detours(progress, position):
             for index in candidates:
                 if move := self._try_operation(detour, index):
                     yield move
 
-    def _list_waiting_observers(self, position: _Position) -> list[int]:
-        """Return operations that have yet to observe the current value: the pending ones, and the last two to come."""
+    def _list_waiting_observers(self, progress: Progress, position: _Position) -> list[int]:
+        """Return operations that have yet to observe the current value: the pending ones, and the last of the rest."""
         if position.last_update is None:
             return []
-        observers = self._observers[value_after(self._required[position.last_update])]
-        later = [index for index in observers[-2:] if index >= position.called]
-        return [index for index in position.pending if index in observers] + later
+        value = value_after(self._required[position.last_update])
+        waiting = [index for index in progress.pending if value in self._observed[index]]
+        if self._last_observer.get(value, -1) >= progress.called:
+            waiting.append(self._last_observer[value])
+        return waiting
 
-    def _list_detours(self, position: _Position) -> Iterator[_Move]:
+    def _list_detours(self, progress: Progress, position: _Position) -> Iterator[_Move]:
         """Yield ever longer sequences of spare updates: first those without an erase, then those after one."""
-        deadline = self._find_deadline(position.pending)
-        called = takewhile(lambda op: op.call_rank < deadline, self._spares)
+        called = takewhile(lambda op: op.call_rank < progress.deadline, interruptible(self._spares))
         spares = [op for op in called if op.call_rank not in position.used_spares]
         # A cas that is legal now will never be again, whereas a write can fill any later gap.
         fillers = sorted((op for op in spares if not is_erase(op)), key=lambda op: op.f != "cas")
-        erases = [op for op in spares if is_erase(op)]
-        for sequence in (fillers, [*erases[:1], *fillers, *erases[1:]] if erases else []):
-            detour = _Move((), position)
+        sequences = [fillers]
+        if erases := [op for op in spares if is_erase(op)]:
+            sequences.append([erases[0], *fillers, *erases[1:]])
+        for sequence in sequences:
+            detour = Move((), progress, position)
             for op in sequence:
-                state = self._step(detour.position.state, op)
+                state = self._model.step(detour.position.state, op)
                 if state is ILLEGAL:
                     continue
                 used = detour.position.used_spares | {op.call_rank}
-                detour = _Move((*detour.operations, op), position._replace(state=state, used_spares=used))
+                detour = Move((*detour.operations, op), progress, _Position(state, used))
                 yield detour
-                if self._model.single_value or self._model.reads_change_state:
+                if not self._model.versioned:
                     break  # only counted versions have gaps that take several updates
 
     def _try_operation(self, before: _Move, index: int) -> _Move | None:
         """Return the move extended by a pending operation, or None if that is illegal."""
         op = self._required[index]
         position = before.position
-        state = self._step(position.state, op)
+        state = self._model.step(position.state, op)
         if state is ILLEGAL:
             return None
-        pending = tuple(other for other in position.pending if other != index)
         last_update = index if is_update(op) else position.last_update
-        after = _Position(state, position.called, pending, position.used_spares, last_update)
-        return _Move((*before.operations, op), self._admit_calls(after))
-
-    def _step(self, state: State, op: Operation) -> State:
-        self._steps_left -= 1
-        return self._model.step(state, op)
+        progress = before.progress.advance(self._required, [index])
+        return Move((*before.operations, op), progress, _Position(state, position.used_spares, last_update))
 
 
 def _list_observed_values(op: Operation) -> list[State]:

@@ -32,7 +32,7 @@ REFUSABLE: Final = UPDATES | CONDITIONAL | {"transfer"}
 """Operations that may return `false` to report that they had no effect."""
 MISSING_STRING: Final = ""
 DELETES: Final = frozenset({"delete", "del", "remove", ERASE})
-REGISTER_SYNONYMS: Final = {"get": "read", "set": "write", "put": "write"}
+REGISTER_SYNONYMS: Final = {"get": "read", "set": "write", "put": "write", FINAL_READ: "read"}
 KV_SYNONYMS: Final = {"set": "put"}
 # For example FAILED, or the keyword :timeout.
 REFUSAL_PATTERN = r"(?i):?(fail(ed|ure)?|false|no|error|timeout|conflict|mismatch|busy|denied|refused|rejected)"
@@ -144,7 +144,7 @@ def replace_operations(history: History, operations: Sequence[Operation]) -> His
     if all(new is old for new, old in zip(operations, history.operations, strict=True)):
         return history
     columns = Columns(operations, history.columns.keys, history.columns.key, history.columns.events)
-    return History(operations, history.source, columns, history.note)
+    return History(operations, history.source, columns, history.note, history.faults)
 
 
 def _replace_nulls(operations: Iterable[Operation]) -> list[Operation]:

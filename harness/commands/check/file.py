@@ -16,7 +16,7 @@ from splitbrain.checkers.history.values import to_json_value
 from splitbrain.checkers.inference.ambiguity import check_and_confirm, warn_of_missing_updates
 from splitbrain.checkers.inference.check import AUTO, ModelCheck, ModelResult
 from splitbrain.checkers.models import TRANSACTION_MODELS, claims_linearizability
-from splitbrain.checkers.models.properties import EVENTUAL, EVENTUAL_DATATYPES, WATCH_MODELS, is_property_model
+from splitbrain.checkers.models.properties import EVENTUAL, EVENTUAL_MODELS, WATCH_MODELS, is_property_model
 from splitbrain.harness.commands.check.flags import CheckFlags, CheckOptions
 from splitbrain.harness.commands.check.result import FileResult, LinearizedOperation, ListedFailure, UnfinishedOperation
 from splitbrain.harness.errors import UsageError
@@ -255,7 +255,7 @@ def _read_recorded_isolation(path: Path, model: str) -> str | None:
 
 def _read_recorded_consistency(path: Path, model: str) -> str | None:
     """Return the consistency that the adapter of a recorded run declared, or None if it does not apply."""
-    if not path.is_dir() or model not in ("auto", *EVENTUAL_DATATYPES, *WATCH_MODELS):
+    if not path.is_dir() or model not in ("auto", *EVENTUAL_MODELS, *WATCH_MODELS):
         return None
     from splitbrain.harness.stored_runs.run import read_test
 

@@ -70,10 +70,10 @@ def test_a_broadcast_is_eventual_unless_told_otherwise():
 @pytest.mark.parametrize(
     ("model", "consistency", "row", "message"),
     [
-        ("register", "eventual", read(0, 1), "not for the model register"),
+        ("queue", "eventual", read(0, 1), "not for the model queue"),
         ("bank", "linearizable", read(0, [1]), "not for the model bank"),
         ("set", "causal", ADD, "no consistency named 'causal'"),
-        ("set", "eventual", (0, "remove", 1, 1), "has no operation 'remove'"),
+        ("set", "eventual", (0, "contains", 1, 1), "has no operation 'contains'"),
         ("set", "eventual", read(0, 1), "expected a list"),
         ("counter", "eventual", read(0, "1"), "expected an integer"),
     ],

@@ -1,0 +1,139 @@
+"""What the checks of eventual consistency share: which reads are final, when they agree, and when a delete must win.
+
+Final reads begin after the last update of their key, and are recorded as `final-read`. In a history without that name,
+a read is final if it is the last operation of its process on the key.
+
+A key may have several series of final reads, such as one before and one after a restart. An indeterminate update may
+take effect until the last series begins. That series has the last read of each process, unless the process crashed
+later, or a fault came between its read and the key's last.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from operator import attrgetter
+from typing import NamedTuple
+
+from splitbrain.checkers.history import NEVER, History, Operation
+from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
+
+UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end with one"
+CLOCK = "clock"
+"""An operation of the nemesis is a clock fault if its name contains this word, as `start-clock` does."""
+
+
+class Replicated(NamedTuple):
+    """The operations on one key. `history` has all keys.
+
+    `reads` are the successful ones. `final` and its subset `last_series` begin with the latest.
+    """
+
+    history: History
+    model: Model
+    updates: Sequence[Operation]
+    reads: Sequence[Operation]
+    final: Sequence[Operation]
+    last_series: Sequence[Operation]
+    clock_fault_rank: int
+
+    def find_dissent(
+        self, observe: Callable[[Operation], Hashable], indeterminate: Collection[Hashable]
+    ) -> tuple[Operation, Operation] | None:
+        """Return two final reads, the earlier first, that differ in what they `observe` although they must agree.
+
+        `indeterminate` has the observations that an indeterminate update would lead to.
+        """
+        latest = self.final[0]
+        groups = [self.final]
+        if observe(latest) in indeterminate:
+            unaffected = [read for read in self.final if observe(read) not in indeterminate]
+            groups = [self.last_series, unaffected]
+        for reads in groups:
+            for read in reads:
+                if observe(read) != observe(reads[0]):
+                    return read, reads[0]
+        return None
+
+    def prove_deletion(
+        self, writes: Sequence[Operation], deletes: Sequence[Operation], has_value: Callable[[Operation], bool]
+    ) -> Sequence[Operation]:
+        """Return the write, the read and the delete which show that a value must be gone, or nothing.
+
+        A delete wins under every rule for conflicts only if its process has seen the only write. If the last writer
+        wins, even that takes correct clocks. A clock fault may leave timestamps in the future, so it counts for ever.
+        """
+        if len(writes) != 1:
+            return ()
+        write = writes[0]
+        for delete in deletes:
+            if write.return_rank > delete.call_rank or delete.return_rank >= self.clock_fault_rank:
+                continue  # this includes indeterminate operations, which never return
+            for read in self.reads:
+                is_between = write.call_rank < read.return_rank < delete.call_rank
+                if read.process == delete.process and is_between and has_value(read):
+                    return write, read, delete
+        return ()
+
+
+def check_final_reads(
+    history: History, model: Model, find_contradictions: Callable[[Replicated], Iterator[Contradiction]]
+) -> Iterator[Finding | Caveat]:
+    """Yield the first contradiction of each key, or why the key is undecided, and then what was not checked."""
+    if not history:
+        return
+
+    marked = sum(op.recorded_as == FINAL_READ for op in history)
+    checked = 0
+    clock_fault_rank = next((fault.rank for fault in history.faults if CLOCK in fault.name), NEVER)
+    # A process that crashed never came to its final read.
+    crashed = {process for process, op in {op.process: op for op in history}.items() if op.status == "info"}
+    for part in history.by_key():
+        operations = list(part)
+        key = part.columns.keys[0]
+        updates = [op for op in operations if op.f != "read"]
+        reads = [op for op in operations if op.f == "read" and op.status == "ok"]
+        updated = max((op.return_rank if op.returned else op.call_rank for op in updates), default=-1)
+        if marked:
+            last = [op for op in operations if op.recorded_as == FINAL_READ]
+        else:
+            last = list({op.process: op for op in operations if op.process not in crashed}.values())
+        late = [op for op in last if op.f == "read" and op.call_rank > updated]
+        final = sorted((op for op in late if op.status == "ok"), key=lambda op: op.call_rank, reverse=True)
+        if not final:
+            yield Undecided(key, "there is no final read after the last update, so a loss would go undetected")
+            continue
+        checked += len(final)
+        last_series = _select_last_series(history, final, late, crashed)
+        subject = Replicated(history, model, updates, reads, final, last_series, clock_fault_rank)
+        contradiction = next(find_contradictions(subject), None)
+        if contradiction is None:
+            continue
+        read = contradiction.blocked
+        # Unless every process ends with a read, a process may just have stopped before the replicas converged.
+        if read is not final[0] and not marked and len(late) < len(last):
+            yield Undecided(key, f"[{read}] is wrong if it is a final read, but a later read is not; {UNMARKED_ADVICE}")
+        else:
+            yield contradiction
+
+    if (skipped := marked - checked) > 0:
+        verb, pronoun = ("was", "it") if skipped == 1 else ("were", "they")
+        cause = f"{pronoun} failed, timed out or began before the last update"
+        yield Caveat(f"{skipped} of {marked} marked final reads {verb} not checked, since {cause}")
+    if any(is_delete(op) and op.status == "ok" and op.return_rank > clock_fault_rank for op in history):
+        yield Caveat("deletes after a clock fault did not have to win")
+
+
+def is_delete(op: Operation) -> bool:
+    """Return whether the operation removes an element, or makes a register absent."""
+    return op.f == "remove" or (op.f == "write" and op.value is None)
+
+
+def _select_last_series(
+    history: History, final: Sequence[Operation], attempts: Sequence[Operation], crashed: Collection[object]
+) -> list[Operation]:
+    """Return those of the `final` reads that belong to the last series. `attempts` includes unsuccessful reads."""
+    fault_count = bisect_left(history.faults, final[0].call_rank, key=attrgetter("rank"))
+    last_fault = history.faults[fault_count - 1].rank if fault_count else -1
+    last_attempts = {op.process: op for op in attempts if op.process not in crashed}
+    return [read for read in final if read.call_rank > last_fault and last_attempts.get(read.process) is read]
