@@ -23,7 +23,7 @@ LOCK := $(VENV)/bin/uv pip compile --quiet --upgrade --universal --python-versio
   --no-emit-index-url --no-emit-find-links --custom-compile-command "make lock" pyproject.toml --group build
 
 .DEFAULT_GOAL := help
-.PHONY: help setup test-setup demo test test-integration test-release test-nightly test-changed test-all lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-watches fuzz-kernels lock wheel clean
+.PHONY: help setup test-setup demo test test-integration test-release test-nightly test-changed test-all lint check docs reference fuzz fuzz-models fuzz-queues fuzz-isolation fuzz-promises fuzz-deletes fuzz-watches fuzz-kernels lock wheel clean
 
 help: ## list the targets
 	@echo "make TARGET, where TARGET is one of"
@@ -87,6 +87,9 @@ fuzz-isolation: test-setup ## compare verdicts on transactions with brute force,
 
 fuzz-promises: setup ## compare verdicts on reentrant locks, total queues, eventual consistency and logs with brute force
 	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_promises $(FUZZ_ARGS)
+
+fuzz-deletes: setup ## compare verdicts on registers and sets with deletes with brute force
+	PYTHONPATH=tests $(VENV)/bin/python -m support.fuzz_deletes $(FUZZ_ARGS)
 
 fuzz-watches: setup ## compare verdicts on watches and scans with brute force
 	PYTHONPATH=tests $(VENV)/bin/python -m support.watch_oracle $(FUZZ_ARGS)

@@ -56,6 +56,7 @@ class _Outline(Struct, gc=False):
     version: int | None
     actual: object
     replied: int
+    recorded_as = ""  # nothing in a recording has been translated
 
     @property
     def echoed(self) -> bool:

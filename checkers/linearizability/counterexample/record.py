@@ -10,7 +10,7 @@ import msgspec
 from msgspec import UNSET
 
 from splitbrain.checkers.anomalies.signature import find_violated_rule
-from splitbrain.checkers.history.display import UPDATES, format_value, has_result
+from splitbrain.checkers.history.display import ERASE, UPDATES, format_value, has_result
 from splitbrain.checkers.history.operation import Operation
 from splitbrain.checkers.history.times import TimeFormatter
 from splitbrain.checkers.history.values import to_json_value
@@ -59,8 +59,9 @@ def serialize_violation(violation: Violation) -> Counterexample:
 
 def serialize_operation(op: Operation, times: TimeFormatter) -> WindowOperation:
     """Return an operation as plain data. Values above MAX_VALUE_BYTES are replaced by abbreviated strings."""
+    f = ERASE if op.recorded_as == ERASE else str(op.f)
     values = {"actual": op.actual}
-    if op.value is not None or op.f in UPDATES:
+    if op.value is not None or f in UPDATES:
         values["value"] = op.value
     if op.status == "ok" and has_result(op):
         values["result"] = op.result
@@ -70,7 +71,7 @@ def serialize_operation(op: Operation, times: TimeFormatter) -> WindowOperation:
         text=str(op),
         when=times.when(op),
         process=op.process,
-        f=str(op.f),
+        f=f,
         key=op.key,
         status=op.status,
         error=op.error,

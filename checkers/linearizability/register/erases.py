@@ -13,6 +13,7 @@ from functools import partial
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, Operation
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
+from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.linearizability.register.lazy_order import find_lazy_order
 from splitbrain.checkers.linearizability.register.versions import find_conflict
 from splitbrain.checkers.models.model import Anomaly, Model, State
@@ -33,7 +34,8 @@ def adapt_to_erases(model: Model, operations: Sequence[Operation]) -> Model:
         return model
     if not any(map(is_erase, interruptible(operations))):
         return model
-    adapted = replace(model, likely_order=partial(find_lazy_order, model=model))
+    # With one more name, the model shares no cached transitions with one in which a write of null is no erase.
+    adapted = replace(model, operations=model.operations | {ERASE}, likely_order=partial(find_lazy_order, model=model))
     if model.single_value or model.reads_change_state:
         return adapted
 

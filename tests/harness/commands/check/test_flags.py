@@ -69,7 +69,7 @@ def test_json_says_that_a_broadcast_was_only_checked_for_eventual_consistency(tm
 @pytest.mark.parametrize(
     ("rows", "options", "message"),
     [
-        ([(0, "write", 1, 1)], "--consistency eventual", "not for the model register; omit it"),
+        ([(0, "push", 1, 1)], "--consistency eventual", "not for the model stack; omit it"),
         (STALE, "--consistency strong", "expected one of linearizable, eventual"),
         (STALE, "--model counter --negative-balances", "is for the model bank"),
         (STALE, "--consistency eventual --explain", "--explain needs a linearization"),
