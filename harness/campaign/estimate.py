@@ -86,7 +86,7 @@ def _estimate_cell(cell: Cell, runs: int, seconds: Sequence[float]) -> CellEstim
 
     A user who raises the startup or the recovery timeout expects the system to need most of the increase.
     """
-    limit = cell.time_limit or 0.0
+    limit = cell.time_limit or Options().time_limit
     timeouts = read_timeouts(cell.system_class, msgspec.structs.asdict(cell))
     startup_s = max(timeouts.startup_timeout - DEFAULT_TIMEOUTS.startup_timeout, 0)
     recovery_s = max(timeouts.recovery_timeout - DEFAULT_TIMEOUTS.recovery_timeout, 0)

@@ -145,6 +145,7 @@ class CustomFaults:
 
     async def control(self, name: str, node: Node, method: str, *arguments: Any) -> object:  # noqa: ANN401
         """Carry out `NodeLocation.stop` or the like for the named fault. Raises `EnvironmentFailure`."""
+        await self._cluster.crash_gate.wait_until_open()
         if not any(fault == name for fault, _ in self._pending):
             raise EnvironmentFailure(f"node.{method}: the fault {name} has ended")
         if method in ("read_file", "write_file"):
@@ -175,8 +176,9 @@ class CustomFaults:
         return [node for node, hold in self._holds.items() if hold.fault == name]
 
     async def _start_node(self, name: str, node: Node) -> str | None:
-        was_running = await self._environment.is_running(node)
-        await self._cluster.start(node)
+        async with self._cluster.crash_gate.enter():
+            was_running = await self._environment.is_running(node)
+            await self._cluster.start(node)
         if (hold := self._holds.get(node)) is not None:
             if hold.mark_started is not None:
                 hold.mark_started()
@@ -186,6 +188,7 @@ class CustomFaults:
         return None if was_running else f"started {node}"
 
     async def _release(self, node: Node) -> None:
+        await self._cluster.crash_gate.wait_until_open()
         name = self._holds[node].fault
         if name in self._crashing:
             if not await self._cluster.statuses([node]):  # it may be about to refuse what `stop` has since repaired

@@ -77,7 +77,8 @@ class Members:
         """Kill the node's member, delete its data, and mark the node vacant, without reconfiguring the cluster."""
         # Mark the node first, or a triggered fault that ends meanwhile would restart the old member without its data.
         self._vacant.add(node)
-        await self._cluster.kill(node, REMOVED)
+        async with self._cluster.crash_gate.enter():
+            await self._cluster.kill(node, REMOVED)
         await self._environment.wipe(node)
         self._replaced.add(node)
         await self._end_removal(node)
@@ -113,6 +114,10 @@ class Members:
         """Whether every node has a member, and no change is in progress."""
         return not (self._is_changing or self._vacant)
 
+    @property
+    def is_changing(self) -> bool:
+        return self._is_changing
+
     def is_vacant(self, node: Node) -> bool:
         """Return whether the node's member has been destroyed and has no replacement yet."""
         return node in self._vacant
@@ -145,7 +150,7 @@ class Members:
         environment = self._environment
         try:
             for node in sorted(self._vacant.intersection(nodes)):
-                await self._cluster.start(node)
+                await self._start_new_member(node)
                 self._vacant.remove(node)
             for node in self._list_others(nodes):
                 await self._excuse_removal(node, "the removal of its member was requested", is_unsettling=False)
@@ -174,6 +179,10 @@ class Members:
             environment.warnings.add("members", f"an attempt to change the members failed: {failure}")
             return False
         return True
+
+    async def _start_new_member(self, node: Node) -> None:
+        async with self._cluster.crash_gate.enter():
+            await self._cluster.start(node)
 
     def _list_others(self, nodes: Collection[Node]) -> list[Node]:
         """Return the other nodes that have a member."""
@@ -294,8 +303,8 @@ class SingleMembers(Members):
         is_added = False
         while self._system.add_before_start and not (is_added := await self._call(ADD, node)):
             await environment.sleep(_CALL_DELAY_S)
-        await self._cluster.start(node)
-        while await environment.is_running(node):
+        await self._start_new_member(node)
+        while await self._is_running(node):
             is_added = is_added or await self._call(ADD, node)
             await self._note_addition(node, is_added)
             if is_added and await self._is_ready(node):
@@ -307,6 +316,11 @@ class SingleMembers(Members):
         last_line = short(await quote_exit(environment, node) or "nothing", 500)
         self._waiting_for = f"the new member on {node} exited, and last printed: {last_line}"
         return False
+
+    async def _is_running(self, node: Node) -> bool:
+        """A new member that the harness has crashed is not replaced, since it has to recover."""
+        async with self._cluster.crash_gate.enter():
+            return await self._environment.is_running(node)
 
     async def _note_addition(self, node: Node, has_returned: bool) -> None:
         """Note whether `add_member` is known to work. From then on, it is up to the system to make a member ready."""

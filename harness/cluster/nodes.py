@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessCounts
+from splitbrain.harness.cluster.crash_gate import CrashGate
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import KILLED, PAUSED, SHUT_DOWN, UPGRADED, DisruptionLedger
@@ -37,8 +39,13 @@ class LiveNodes:
         self.ledger = DisruptionLedger(environment, self.exits, self.served_ns)
         self.list_unreachable: Callable[[], Collection[Node]] = tuple
         """Returns the nodes to which a fault drops packets. Those of the harness must not count as its evidence."""
+        self.crash_gate = CrashGate(environment)
+        self._shut_down: set[Node] = set()
+        """The nodes that were told to stop gracefully, and have not been started since."""
         self._paused: dict[Node, str] = {}
         """The role that was told to pause at each node, or `NO_ROLE`."""
+        self._kill_counts = Counter[Node]()
+        """How often a crash has hit each node during an action in the background."""
         self._starting: list[Node] = []
         self._interrupted: Collection[Node] = ()
         self._counts_after_setup: Mapping[Node, Mapping[str, ProcessCounts]] = {}
@@ -69,11 +76,17 @@ class LiveNodes:
         """Start those of the node's processes that are not running."""
         while node in self._interrupted:
             await self.environment.sleep(_POLL_S)
+        self._shut_down.discard(node)
         self._starting.append(node)
         try:
             await self._start_and_record(node)
         finally:
             self._starting.remove(node)
+
+    async def start_after_crash(self, node: Node) -> None:
+        """Start the node, unless the crash has interrupted an action that was stopping it, and will start it."""
+        if not (self.crash_gate.is_closed and node in self._shut_down):
+            await self.start(node)
 
     async def _start_and_record(self, node: Node) -> None:
         environment = self.environment
@@ -94,6 +107,8 @@ class LiveNodes:
 
     async def kill(self, node: Node, cause: str = KILLED, role: str = NO_ROLE) -> bool:
         """Kill the node, or one of its roles. Return whether it was running."""
+        if self.crash_gate.is_closed:
+            self._kill_counts[node] += 1
         if role == NO_ROLE:
             was_running = await self.environment.kill(node)
         else:
@@ -102,8 +117,12 @@ class LiveNodes:
         return was_running
 
     async def stop(self, node: Node, timeout_s: float, cause: str = SHUT_DOWN) -> Shutdown:
+        self._shut_down.add(node)
+        kills_before = self._kill_counts[node]
         outcome = await self.environment.stop(node, timeout_s)
         self.ledger.note_down(node, cause, has_ended_process=outcome.was_running)
+        if self._kill_counts[node] > kills_before:  # a crash has cut the shutdown short, and not its timeout
+            return Shutdown(was_running=True, was_killed=False)
         if outcome.was_killed:
             warning = f"{node} did not exit within {timeout_s:g} s of SIGTERM, and was killed"
             self.environment.warnings.add(SHUTDOWN, warning)
@@ -114,8 +133,9 @@ class LiveNodes:
         if (await self.observe_node(node)).is_upgraded:
             return None
         await self.stop(node, self.programs.upgrade_timeout_s, UPGRADED)
-        await self.programs.upgrade(node)
-        await self.start(node)
+        async with self.crash_gate.enter():
+            await self.programs.upgrade(node)
+            await self.start(node)
         return self.programs.describe_version(node)
 
     async def pause(self, node: Node, role: str = NO_ROLE) -> bool:

@@ -15,7 +15,7 @@ from splitbrain.harness.clients.cas_objects import TRANSITIONS
 from splitbrain.harness.definition import options, revisions
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.options import Options, Settings, parse_concurrency
-from splitbrain.harness.definition.profiles import MIX
+from splitbrain.harness.definition.profiles import MIX, NESTED, NESTED_EPISODES
 from splitbrain.harness.definition.test import (
     LOAD_OPTIONS,
     MIN_NODES_FOR_LASTING_FAULT,
@@ -50,6 +50,7 @@ from splitbrain.harness.nemesis.selection import is_included, list_unsupported, 
 from splitbrain.harness.nodes.timeouts import Timeouts, read_timeouts
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.faults import is_added_action, list_custom_faults
 from splitbrain.harness.systems.support import declares, find_client_command, find_fixed_nodes
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.pace import MIN_WRITERS
@@ -110,9 +111,28 @@ def define(
     if schedule is not None:
         test = with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
     test = validate_test(test, runs_own_code=True)
+    test = _omit_later_actions(test.with_revision(revision or select_revision(test)))
     require_named(test)
-    test = test.with_revision(revision or select_revision(test))
-    return apply_profile(test)
+    test = apply_profile(test)
+    return test if "time_limit" in given else _prolong_nested(test)
+
+
+def _omit_later_actions(test: Test) -> Test:
+    """Return the test without the faults that `all` and `explore` did not select in its revision."""
+    if test.has_revision(revisions.REALISTIC_DATA):
+        return test
+    later = [name for name, fault in list_custom_faults(test.system_class).items() if is_added_action(fault)]
+    nemesis = tuple(spec for spec in test.nemesis if spec.named or spec.name not in later)
+    return msgspec.structs.replace(test, nemesis=nemesis)
+
+
+def _prolong_nested(test: Test) -> Test:
+    """Give the profile `nested` its episodes. They become an option, since the test's command states a time limit."""
+    is_due = test.profile == NESTED and test.environment != "sim" and test.has_revision(revisions.REALISTIC_DATA)
+    if not is_due or not test.explore or test.explore.nested_episodes:
+        return test
+    explore = msgspec.structs.replace(test.explore, nested_episodes=NESTED_EPISODES)
+    return msgspec.structs.replace(test, explore=explore)
 
 
 def select_revision(test: Test) -> int:
@@ -175,7 +195,7 @@ def select_workload(system: type[System], named: str | None, offered: Collection
 def _select_consistency(system: type[System], workload: str) -> WeakConsistency | UnsetType:
     """Return the weaker promises that the system declares and the workload can check. Raises `UsageError`."""
     can_check = WORKLOADS.find(workload).can_check
-    if system.promised_consistency == EVENTUAL and can_check(EVENTUAL):
+    if EVENTUAL in (system.promised_consistency, WORKLOADS.find(workload).consistency) and can_check(EVENTUAL):
         return "eventual"
     declared = {REDELIVERS: system.redelivers, SESSION_SCANS: system.session_scans}
     names = [name for name, value in declared.items() if value and can_check(name)]

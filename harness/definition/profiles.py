@@ -7,6 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from splitbrain.harness.definition.revisions import REALISTIC_DATA
+from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import Exploration
 from splitbrain.harness.safety.escape import short
 
@@ -24,7 +26,8 @@ FIRST_START = "points-first-start"
 ERRORS = "points-errors"
 REJOIN = "points-rejoin"
 MAJORITY = "points-majority"
-POINT_PROFILES: Final = (SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY)
+ACTIONS = "points-actions"
+POINT_PROFILES: Final = (SERVICE, RECOVERY, FIRST_START, ERRORS, REJOIN, MAJORITY, ACTIONS)
 
 PROFILES: Final = {
     SERVICE: "crashes at file operations during normal service",
@@ -36,6 +39,7 @@ PROFILES: Final = {
     REJOIN: "crashes at file operations of a node that rejoins",
     MAJORITY: "crashes at file operations during a change of majority",
     NESTED: "one node is held while another crashes",
+    ACTIONS: "crashes and partitions during an operator's action",
     LOAD: "no faults and a heavy load",
     MIX: "random faults of all kinds",
 }
@@ -48,6 +52,7 @@ MIN_SHORT_TIME_LIMIT_S: Final = 10.0
 HOLDING_FAULTS: Final = ("partition", "pause")
 CRASHING_FAULTS: Final = ("kill", "restart")
 DATA_FAULTS: Final = ("wipe", "damage")
+ACTION_FAULTS: Final = tuple(name for name, fault in FAULTS.items() if fault.is_action)
 
 LOAD_CLIENTS: Final = 20
 LOAD_OPERATIONS: Final = 100_000
@@ -59,6 +64,8 @@ NESTED_CLIENTS: Final = (0, 20, 20, 40)
 """One is drawn as the minimum. With few clients, hardly any request is in progress at the moment of a crash."""
 NESTED_OPERATION_TIMEOUT_S: Final = 10.0
 """Longer than a node is usually held, so that a client's own retry can reach another node."""
+NESTED_EPISODES: Final = 15
+"""On real nodes, the default time limit has room for only a few episodes, and the bugs of this profile need many."""
 
 STRESS_SHARE: Final = 0.75
 """The share of runs without crash points that have stress settings. The others test the defaults."""
@@ -66,20 +73,33 @@ STRESS_SHARE: Final = 0.75
 _MIN_NODES_FOR_FAILOVER = 3
 
 _PARTS: Final = {
-    **{fault: {"kill"} for fault in ("restart", "disk", "shutdown", *DATA_FAULTS)},
+    **{fault: {"kill"} for fault in ("restart", "disk", "shutdown", "upgrade", *DATA_FAULTS)},
     "events": {"kill", "disk", "packets", *HOLDING_FAULTS},
 }
 """The faults that consist of others. For example, a power failure is also a kill."""
 
 
 class Situation(Struct, frozen=True):
-    """What a run has to work with. `no_points` says why there are no crash points, if there are none."""
+    """What a run has to work with. `no_points` says why there are no crash points, if there are none.
+
+    `custom` names the adapter's own faults, and `unsupported` the built-in actions for which it has no method.
+    """
 
     nodes: Sequence[str]
     has_leader: bool
     has_failover: bool
     faults: Collection[str]
     no_points: str | None = None
+    custom: Sequence[str] = ()
+    unsupported: Collection[str] = ()
+    predates_actions: bool = False
+    """Whether the test's revision lacks the profile `ACTIONS`, which would give its seeds other profiles."""
+
+    @property
+    def actions(self) -> list[str]:
+        """The possible faults that an operator causes on purpose."""
+        built_in = [name for name in ACTION_FAULTS if name not in (*self.custom, *self.unsupported)]
+        return self.select(*self.custom, *built_in)
 
     @property
     def can_fail_over(self) -> bool:
@@ -101,6 +121,10 @@ def find_obstacle(profile: str, situation: Situation) -> str | None:
     for alternatives in list_needs(profile):
         if not situation.select(*alternatives):
             return f"it needs the fault {' or '.join(alternatives)}"
+    if profile == ACTIONS and situation.predates_actions:
+        return f"it needs --revision {REALISTIC_DATA} or later"
+    if profile == ACTIONS and not situation.actions:
+        return f"it needs one of the adapter's own faults, or {' or '.join(ACTION_FAULTS)}"
     return "every fault is excluded" if profile == MIX and not situation.faults else None
 
 
@@ -126,19 +150,27 @@ def list_needs(profile: str) -> Iterator[Sequence[str]]:
         yield ("disk",)
 
 
-def list_episode_faults(profile: str) -> Sequence[str]:
-    """Return the faults that a run of a profile other than `LOAD` and `MIX` may inject."""
+def list_episode_faults(profile: str, custom: Collection[str] = ()) -> Sequence[str]:
+    """Return the faults that a run of a profile other than `LOAD` and `MIX` may inject, given the adapter's own."""
     common = (*HOLDING_FAULTS, *CRASHING_FAULTS)
     if profile == ELECTIONS:
         return common
     if profile == NESTED:
-        return (*common, *DATA_FAULTS)
+        # Its episodes know what the built-in faults do, but not a custom fault of the same name.
+        return (*common, *(name for name in DATA_FAULTS if name not in custom))
+    if profile == ACTIONS:
+        return tuple(dict.fromkeys([*common, "disk", *ACTION_FAULTS, *custom]))
     return (*common, "disk")
 
 
 def list_excluded_faults(names: Collection[str], custom: Collection[str] = ()) -> set[str]:
     """Return the names, and the built-in faults that include one of them."""
     return {*names, *(fault for fault, parts in _PARTS.items() if fault not in custom and not parts.isdisjoint(names))}
+
+
+def allow_overtime_s(nested_episodes: int, recovery_s: float) -> float:
+    """Return how long after its time limit a run may begin these episodes. Each may have a long hold and recovery."""
+    return nested_episodes * 2 * (recovery_s + NESTED_OPERATION_TIMEOUT_S)
 
 
 def list_requested(exploration: Exploration) -> list[str]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.presets import Variation
+from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.definition.test import (
     MAX_OPERATIONS,
     MIN_NODES_FOR_LASTING_FAULT,
@@ -19,8 +20,12 @@ from splitbrain.harness.definition.test import (
     merge_settings,
 )
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis.option import Exploration, NemesisSpec
-from splitbrain.harness.systems.faults import list_custom_faults
+from splitbrain.harness.nemesis import FAULTS
+from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
+from splitbrain.harness.nemesis.option import NESTED_EPISODES, Exploration, NemesisSpec
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.faults import draw_fault_stress, list_custom_faults
+from splitbrain.harness.systems.support import find_lacking
 
 
 def apply_profile(test: Test) -> Test:
@@ -69,10 +74,10 @@ def _explore(test: Test, exploration: Exploration) -> Test:
             drawn = _apply_preset(drawn, presets.select_preset(rotation))
         return replace(drawn, variation=asked)
 
-    # Episodes know what the built-in faults do, but not a custom fault of the same name.
-    custom = list_custom_faults(test.system_class)
-    names = situation.select(*(name for name in profiles.list_episode_faults(profile) if name not in custom))
-    intervals = {spec.name: spec.interval_s for spec in specs}
+    supported = set(situation.faults).difference(situation.unsupported)
+    names = [name for name in profiles.list_episode_faults(profile, situation.custom) if name in supported]
+    # Only `upgrade` may have no spec, since `mix` does not have it.
+    intervals = {UpgradeFault.name: specs[0].interval_s} | {spec.name: spec.interval_s for spec in specs}
     drawn = replace(drawn, nemesis=tuple(NemesisSpec(name, {}, intervals[name], named=False) for name in names))
     if profile == profiles.NESTED:
         drawn, asked = _add_clients(drawn, asked, exploration.given)
@@ -129,7 +134,10 @@ def _draw_stress(test: Test, profile: str) -> str | None:
     is_stressed = random.random() < profiles.STRESS_SHARE or profile in profiles.POINT_PROFILES
     if test.tuning == options.RANDOM_TUNING or not is_stressed:
         return test.tuning
-    settings = merge_settings(test, system.draw_tuning(random, test.concurrency))
+    drawn = dict(system.draw_tuning(random, test.concurrency))
+    if profile == profiles.ACTIONS:
+        drawn |= draw_fault_stress(system, list_actions(test), random)
+    settings = merge_settings(test, drawn)
     if settings == test.settings():
         return test.tuning
     tuning = format_tuning(test, settings)
@@ -152,9 +160,13 @@ def require_named(test: Test) -> None:
         if all(reasons):
             raise UsageError(f"--nemesis explore:{name}: not possible: {next(iter(reasons), 'it is also excluded')}")
     possible = [name for name in requested if not obstacles[name] and name != profiles.LOAD]
+    if test.explore.nested_episodes and profiles.NESTED not in possible:
+        reason = obstacles.get(profiles.NESTED) or "it is not among the profiles"
+        raise UsageError(f"--nemesis explore:{NESTED_EPISODES}: no seed has the profile {profiles.NESTED}: {reason}")
     if profiles.MIX in possible:  # it injects every fault
         return
-    usable = {fault for name in possible for fault in profiles.list_episode_faults(name)}
+    usable = {fault for name in possible for fault in profiles.list_episode_faults(name, situation.custom)}
+    usable.difference_update(situation.unsupported)
     for spec in test.nemesis:
         if spec.named and (spec.name not in usable or spec.lasting):
             raise UsageError(
@@ -176,7 +188,34 @@ def find_situation(test: Test) -> profiles.Situation:
     faults = [spec.name for spec in specs if spec.named or spec.name not in excluded]
     no_points = "the simulator has no crash points; use --env local or docker" if test.environment == "sim" else None
     has_failover = system.has_failover_with(test.as_requested.settings())
-    return profiles.Situation(test.nodes, test.has_leader, has_failover, faults, no_points)
+    unsupported = _list_unsupported_actions(system)
+    if UpgradeFault.name not in (*faults, *excluded, *unsupported):
+        faults.append(UpgradeFault.name)
+    return profiles.Situation(
+        test.nodes,
+        test.has_leader,
+        has_failover,
+        faults,
+        no_points,
+        custom=list(list_custom_faults(system)),
+        unsupported=unsupported,
+        predates_actions=not test.has_revision(REALISTIC_DATA),
+    )
+
+
+def _list_unsupported_actions(system: type[System]) -> list[str]:
+    lacking = set(find_lacking(system))
+    if system.upgrade_image is None and system.upgrade_command is System.upgrade_command:
+        lacking.add(UpgradeFault.capability)
+    return [name for name in profiles.ACTION_FAULTS if FAULTS[name].capability in lacking]
+
+
+def list_actions(test: Test) -> list[str]:
+    """Return the operators' actions that the test asks for, as far as its adapter has them. Imports the adapter."""
+    actions = find_situation(test).actions
+    if test.explore:
+        return actions
+    return [name for name in actions if any(spec.name == name for spec in test.nemesis)]
 
 
 def list_unexplored(test: Test) -> dict[str, str]:

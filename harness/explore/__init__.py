@@ -2,6 +2,7 @@
 
     episodes    the steps of a round, drawn for each round
     sweep       the crash point at which the next episode aims
+    actions     the operator's action that the next episode interrupts
     contexts    the different calls that share a crash point
     memory      the points that earlier runs have tried
 

@@ -17,8 +17,11 @@ from msgspec import Struct
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
 from splitbrain.harness.environments.points import format_context_pattern, format_exact_pattern
+from splitbrain.harness.explore.actions import name_fault
 from splitbrain.harness.explore.sweep import ERRORS, KILL, Aim
 from splitbrain.harness.nemesis.scenario import (
+    IN_BACKGROUND,
+    EndWorkload,
     Scenario,
     Wait,
     WaitForLeader,
@@ -43,6 +46,11 @@ SURVEY_S = 6.0
 """How long the nodes serve undisturbed in a survey, which reveals the points of rare work such as compaction."""
 _FIRST_POINT_WAIT_S = 3.0
 """How long to wait for the point of the crash that causes a recovery. Earlier episodes have reached that point."""
+
+_AFTER_ACTION_S = 2.0
+"""How long to wait for a point once an action is done. Its call may only have scheduled the work."""
+_IDLE_SHARE = 1 / 4
+"""How often clients rest during an action that is crashed at a point. Then even common points are the action's own."""
 
 _POSIX = ":model=posix"
 
@@ -75,6 +83,7 @@ class Episodes(Struct, frozen=True):
             profiles.REJOIN: self._rejoin,
             profiles.MAJORITY: self._change_majority,
             profiles.FIRST_START: self._start_first_time,
+            profiles.ACTIONS: self._crash_action,
         }
         return tuple(aimed[profile](aim))
 
@@ -247,6 +256,83 @@ class Episodes(Struct, frozen=True):
 
     def _start_first_time(self, aim: Aim) -> list[str]:
         return [self._reach_while_starting(aim, "any"), *self._crash(aim, "source")]
+
+    # -- operators' actions
+
+    def disturb_action(self, action: str) -> Scenario | None:
+        """Return an episode for the action that needs no point; None if there is no such episode."""
+        situation = self.situation
+        kinds = []
+        if len(situation.nodes) > 1:
+            kinds.append(self._depose_leader)
+        if "partition" in situation.faults:
+            kinds.append(self._restart_in_isolation)
+        if action in situation.custom:  # it is listed twice, since it is far quicker than the others
+            kinds += [self._crash_after_action] * 2
+        return tuple(self.random.choice(kinds)(action)) if kinds else None
+
+    def _crash_action(self, aim: Aim) -> list[str]:
+        """Crash at a point that any node reaches during the action, or shortly after it."""
+        assert aim.action is not None
+        steps = [self._wait(0.3, 1)]
+        if self.random.random() < _IDLE_SHARE:
+            steps += self._end_workload()
+        start = self._start_action(aim.action, self._choose_target())
+        reach = WaitForPoint(_AFTER_ACTION_S, ("any",), aim.pattern, context=format_context_pattern(aim.context))
+        victims = self.random.choice(("source", "all"))
+        return [*steps, start, str(reach), *self._crash(aim, victims), f"stop {name_fault(aim.action)}"]
+
+    def _crash_after_action(self, action: str) -> list[str]:
+        """Kill all nodes once the action is acknowledged. No later update has made its last changes durable."""
+        start = f"start {action} on {self._choose_target()}"
+        return [self._wait(0.1, 0.3), *self._end_workload(), start, f"stop {action}", "start kill:all", "stop kill"]
+
+    def _depose_leader(self, action: str) -> list[str]:
+        """Cut off, kill or replace the leader during the action. Without a known leader, take any node."""
+        leader, follower, *others = self._list_roles()
+        targets = {"partition": leader, "kill": leader}
+        if others and self.situation.has_leader and action != "transfer":
+            targets["transfer"] = others[0]
+        fault = self.random.choice(self.situation.select(*targets))
+        depose = f"start {fault} on {targets[fault]}"
+        is_custom = action in self.situation.custom
+        start = self._start_action(action, self.random.choice((leader, follower)) if is_custom else follower)
+
+        if fault == "partition" and self.random.random() < 1 / 2:
+            steps = [depose, start]  # a quick action would be over before a partition that follows it
+        else:
+            steps = [start, self._wait(0.01, 0.1, 0.5), depose]
+        # The action may have taken another node away, so there need not be a majority that could elect a leader.
+        return [self._wait(0.3, 1), *steps, self._wait(0.5, 2, 4, 8), f"stop {fault}", f"stop {name_fault(action)}"]
+
+    def _restart_in_isolation(self, action: str) -> list[str]:
+        """Restart a node that is cut off, and so has missed the action."""
+        isolated, target = self.random.sample(self._list_roles()[:3], 2)
+        return [
+            self._wait(0.3),
+            f"start partition on {isolated}",
+            self._wait(0.3, 2),
+            self._start_action(action, target),
+            self._wait(0.1, 1),
+            f"start kill on {isolated}",
+            "stop kill",
+            self._wait(0.5, 2, 4),
+            "stop partition",
+            f"stop {name_fault(action)}",
+        ]
+
+    def _choose_target(self) -> str:
+        """Return the leader or a follower. Many actions work at only one of them."""
+        return self.random.choice(self._list_roles()[:2])
+
+    def _start_action(self, action: str, role: str) -> str:
+        if action in ("transfer", "upgrade"):  # only the fault knows which nodes do not lead, or have the old version
+            return f"start {action}:one {IN_BACKGROUND}"
+        return f"start {action} on {role} {IN_BACKGROUND}"
+
+    def _end_workload(self) -> list[str]:
+        """Let the last update be a delete, since maintenance may then discard the newest record of all."""
+        return [str(EndWorkload(after_delete=True)), self._wait(0.1)]
 
     # -- parts
 

@@ -20,7 +20,7 @@ from typing import Final, Literal, NamedTuple
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from splitbrain.harness.definition.profiles import RECOVERY, SERVICE
+from splitbrain.harness.definition.profiles import ACTIONS, RECOVERY, SERVICE
 from splitbrain.harness.environments.points import ContextsByPoint, format_exact_pattern
 from splitbrain.harness.explore.contexts import Context, Contexts, PointName
 from splitbrain.harness.safety.untrusted import Count, Integer
@@ -97,7 +97,7 @@ _SECOND_KILL = _Cost(is_deferred=True, amount=-1)
 """The cost of a second kill at such a point. The first may have come while the file was empty, with nothing to lose."""
 
 _REPEAT_COST = 1
-"""In service and in recovery, a point that only other profiles have hit loses a rank. Elsewhere it is a new state."""
+"""In service, recovery and actions, a point that only others have hit loses a rank. Elsewhere it is a new state."""
 
 _FAILURE_COST = 10
 """A point that has failed costs this much more, so that it is tried only every few sweeps."""
@@ -141,6 +141,8 @@ class Aim(Struct, frozen=True):
     """In a retry, the context of the earlier crash."""
     skipped_contexts: ContextsByPoint = {}
     """The contexts that were tried more often than others of their point."""
+    action: str | None = None
+    """The operator's action that is to lead to the point; see `explore.actions`."""
 
     def matches(self, point: str) -> bool:
         return point not in self.skipped and re.search(self.pattern, point) is not None
@@ -164,14 +166,20 @@ class FailedPoint(Struct, frozen=True):
     first: PointName | None = None
     context: Context | None = None
     first_context: Context | None = None
+    action: PointName | None = None
 
     def __str__(self) -> str:
-        return f"{self.crash} at `{self.point}` in {self.profile}"
+        return f"{self.crash} at `{self.point}` in {name_sweep(self.profile, self.action)}"
 
     @property
     def aim(self) -> Aim:
         aim = Aim(self.crash, format_exact_pattern(self.point), (), self.draw, context=self.context)
-        return replace(aim, first=self.first, first_context=self.first_context)
+        return replace(aim, first=self.first, first_context=self.first_context, action=self.action)
+
+
+def name_sweep(profile: str, action: str | None) -> str:
+    """Return the name under which crashes are counted. Each action is swept like a profile of its own."""
+    return profile if action is None else f"{profile} ({action})"
 
 
 class Sweep(Struct):
@@ -335,7 +343,7 @@ class Sweep(Struct):
         failed_points = {failure.point for failure in self.failures if failure.crash == crash}
         amount += len(failed_points) // _FAILURES_PER_RANK
         is_hit_only_elsewhere = not hits and any(point in hit_points for hit_points in self.hits.values())
-        if is_hit_only_elsewhere and profile in (SERVICE, RECOVERY):
+        if is_hit_only_elsewhere and profile.startswith((SERVICE, RECOVERY, ACTIONS)):
             amount += _REPEAT_COST
         if has_failed:  # a known failure ends the run, and would hide the points that are left
             amount += _FAILURE_COST

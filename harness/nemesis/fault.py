@@ -82,6 +82,10 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     """Whether the fault controls the processes of its nodes, so that no other such fault may target them."""
     is_momentary: ClassVar[bool] = False
     """Whether the fault is over as soon as it is applied, so that other faults may target its nodes."""
+    is_action: ClassVar[bool] = False
+    """Whether an operator does this on purpose. A scenario can start such a fault in the background."""
+    is_request: ClassVar[bool] = False
+    """Whether applying the fault only asks the system for something, and so fails if the system crashes meanwhile."""
     is_triggered: ClassVar[bool] = False
     """Whether the fault is injected after a certain trace event, which may never occur, instead of periodically."""
     needs_majority: ClassVar[bool] = False
@@ -170,6 +174,14 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     @classmethod
     def is_tolerable(cls, request: Mapping[str, object]) -> bool:
         """Return whether a correct cluster stays available under the requested fault, however long it lasts."""
+        return False
+
+    @classmethod
+    def is_crash(cls, request: Mapping[str, object]) -> bool:
+        """Return whether the requested fault kills its nodes as it begins, and starts them as it ends.
+
+        Its `apply` returns whether each node was running.
+        """
         return False
 
     @classmethod

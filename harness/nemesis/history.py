@@ -33,6 +33,9 @@ OVERTIME: Final = "overtime"
 
 _UNSEEN: Final = "unseen"
 
+INTERRUPTED: Final = "interrupted"
+"""The key in evidence for the error of an action that was under way when another fault made it fail."""
+
 STILL_SERVED_BY: Final = "still_served_by"
 """The key in evidence for the processes that a fault missed, and that listen on the port of their node."""
 
@@ -56,6 +59,7 @@ class Begun(Struct, frozen=True):
     `asked` is the request, `resolved` is the injection, and `description` describes the injection. `evidence` is None
     if there was none within a second; `believed_ms` is the time that it took to prove the fault. `leaders` and `term`
     were observed just before the injection. `point` is set if a node was held there until the fault had been applied.
+    `idle_since_ns` is set if a scenario had ended the workload at that time.
     """
 
     asked: Mapping[str, object] = {}
@@ -68,6 +72,7 @@ class Begun(Struct, frozen=True):
     leaders: tuple[Node, ...] = ()
     term: int = 0
     point: Point | UnsetType = UNSET
+    idle_since_ns: int | UnsetType = UNSET
 
 
 class Skipped(Struct, frozen=True):

@@ -97,6 +97,8 @@ def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
         ended = stop.outcome if isinstance(stop.outcome, Ended) else ended
         counts = impact.count_outcomes(begin_ns, stop.completed_ns)
         effect = Effect((begun.leaders, ended.leaders), (begun.term, ended.term), **counts)
+    # Clients that ask nothing get no answers, so what counts then is whether they got any until they stopped.
+    asked_ns = begun.idle_since_ns or begin_ns
     return FaultRow(
         fault=fault.name,
         asked=format_fault(fault.name, fault.asked),
@@ -109,7 +111,7 @@ def _build_row(fault: RecordedFault, impact: ClientImpact) -> FaultRow:
         effect=effect,
         trouble=fault.start.error,
         lost=ended.lost,
-        unanswered=not impact.has_answer_around(begin_ns, None if stop is None else stop.completed_ns),
+        unanswered=not impact.has_answer_around(asked_ns, None if stop is None else stop.completed_ns),
         point=begun.point,
     )
 

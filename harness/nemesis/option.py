@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from itertools import combinations
+from typing import Annotated
 
 import msgspec
 
@@ -33,6 +34,8 @@ NONE = "none"
 EXPLORE = "explore"
 DEFAULT = "partition,clock,kill,pause"
 """The faults of a run without `--nemesis`, as far as they are possible and need no layer."""
+NESTED_EPISODES = "nested-episodes"
+_MAX_NESTED_EPISODES = 999
 _INTERVAL = "interval"
 _LASTING = "lasting"
 _QUOTED_PATTERN = rf"\b(?:{ON}|{AT})=/(?:\\.|[^/\\])*/(?=[,:]|\s*$)"
@@ -68,12 +71,14 @@ class NemesisSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """What `explore:power:points,-clock` asks for: only these `profiles`, if any, and no `excluded` fault or profile.
 
-    `given` names the options that the user has chosen, and that a profile must therefore keep.
+    `given` names the options that the user has chosen, and that a profile must therefore keep. A run of the profile
+    `nested` continues after its time limit until it has had `nested_episodes`.
     """
 
     profiles: tuple[Word, ...] = ()
     excluded: tuple[Word, ...] = ()
     given: tuple[Word, ...] = ()
+    nested_episodes: Annotated[int, msgspec.Meta(ge=0, le=_MAX_NESTED_EPISODES)] = 0
 
 
 # -- reading -----------------------------------------------------------------------------------------------------------
@@ -148,12 +153,25 @@ def parse_exploration(text: str, custom: Collection[str] | None = ()) -> Explora
         return None
     if sum(name in (ALL, NONE, EXPLORE) for name, *_ in items) > 1:
         raise UsageError(f"--nemesis {text}: give only one of {EXPLORE}, {ALL} and {NONE}")
-    profiles = [word for name, *words in items if name == EXPLORE for word in words if _INTERVAL not in word]
+    options = [word for name, *words in items if name == EXPLORE for word in words if _INTERVAL not in word]
+    counts = [word for word in options if word.startswith(NESTED_EPISODES)]
+    profiles = [word for word in options if word not in counts]
     excluded = [":".join(words)[1:] for words in items if words[0].startswith("-")]
     for name in (*profiles, *excluded):
         if not re.search(WORD, name):
             raise UsageError(f"--nemesis {text}: {name!r} is not the name of a profile or of a whole fault")
-    return Exploration(tuple(profiles), tuple(excluded))
+    return Exploration(tuple(profiles), tuple(excluded), nested_episodes=_parse_nested_episodes(counts))
+
+
+def _parse_nested_episodes(words: Sequence[str]) -> int:
+    if not words:
+        return 0
+    text = ":".join(words)
+    match = re.fullmatch(f"{NESTED_EPISODES}=([1-9][0-9]{{0,2}})", text)
+    if match is None:
+        hint = f"give one number from 1 to {_MAX_NESTED_EPISODES}, as in {EXPLORE}:{NESTED_EPISODES}=30"
+        raise UsageError(f"--nemesis {EXPLORE}:{text}: {hint}")
+    return int(match[1])
 
 
 def list_alternatives(specs: Sequence[NemesisSpec]) -> list[NemesisSpec]:
@@ -324,6 +342,8 @@ def _format_usage(fault: type[Fault]) -> str:
 def format_nemesis(specs: Sequence[NemesisSpec], exploration: Exploration | None = None) -> str:
     """Return the list that `parse_nemesis` and `parse_exploration` read back."""
     every = ALL if exploration is None else ":".join([EXPLORE, *exploration.profiles])
+    if exploration and exploration.nested_episodes:
+        every += f":{NESTED_EPISODES}={exploration.nested_episodes}"
     items = [
         format_spec(spec) if spec.named else f"{every}:{_INTERVAL}={format_number(spec.interval_s)}" for spec in specs
     ]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from itertools import filterfalse
 from random import Random
 
@@ -12,12 +14,16 @@ from msgspec.structs import replace
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.points import ContextsByPoint, Point, PointWatch, format_choice_pattern
+from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nemesis.background import BackgroundAction
 from splitbrain.harness.nemesis.fault import AT, NODES, ON
 from splitbrain.harness.nemesis.history import Begun, Continued, Skipped
+from splitbrain.harness.nemesis.lost_nodes import LostNodes
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.random_schedule import MAX_EXTENSION_S, random_request
 from splitbrain.harness.nemesis.scenario import (
     PREVIOUS,
+    EndWorkload,
     Roles,
     Start,
     Step,
@@ -41,6 +47,12 @@ _EXIT_POLL_S = 3.0
 
 _AFTER_START_S = 1.0
 """How long a node still counts as starting once it answers. It may be catching up."""
+
+_HEAD_START_S = 0.05
+"""The time for the request of an action in the background to arrive, or to fail for a reason of its own."""
+_ACTION_RETRY_S = 1.0
+"""How long an episode repeats an action that is refused. The next episode may choose a node that suits it better."""
+_DELETE_WAIT_S = 1.0
 
 
 class _StepFailedError(Exception):
@@ -103,11 +115,18 @@ class Played(Struct):
     """The point at which each wait for one has ended, by the index of its step."""
 
 
+class Updates(Struct, frozen=True):
+    """Each call returns a function that says whether such an operation has been invoked and has succeeded since."""
+
+    watch_any: Callable[[], Callable[[], bool]]
+    watch_deletes: Callable[[], Callable[[], bool]]
+
+
 class ScenarioPlayer:
     """Plays scripts until `close` is called. Once `is_cancelled()` is true, no further step begins.
 
     `patterns` are those of all log lines that a step may wait for. `find_fault` returns the fault of a `start` step.
-    `watch_updates` returns a function that says whether an update has been invoked and has succeeded since.
+    `recovery_s` is the recovery timeout. If the player `notices_exits`, it does not wait for nodes that are gone.
     """
 
     def __init__(
@@ -116,15 +135,19 @@ class ScenarioPlayer:
         nemesis: Nemesis,
         patterns: Collection[str],
         find_fault: Callable[[NemesisSpec], RecurringFault],
-        watch_updates: Callable[[], Callable[[], bool]],
+        updates: Updates,
         random: Random,
         is_cancelled: Callable[[], bool],
+        recovery_s: float,
+        notices_exits: bool,
     ) -> None:
         self._cluster = cluster
         self._environment = cluster.environment
         self._nemesis = nemesis
         self._find_fault = find_fault
-        self._watch_updates = watch_updates
+        self._updates = updates
+        self._recovery_s = recovery_s
+        self._notices_exits = notices_exits
         self._random = random
         self._is_cancelled = is_cancelled
         self._logs = LogWatcher(self._environment, patterns)
@@ -133,6 +156,18 @@ class ScenarioPlayer:
         self._active: list[str] = []
         self._played = Played()
         self._begun = Begun()
+        self._background: BackgroundAction | None = None
+        self._has_last_delete: Callable[[], bool] | None = None
+
+    def has_ended_workload(self) -> bool:
+        """Return whether clients must rest. They ask before each operation, so none begins after the last delete."""
+        if self._has_last_delete is not None and self._has_last_delete():
+            return True
+        return self._nemesis.idle_since_ns is not None
+
+    def watch_exits(self, nodes: Sequence[Node]) -> LostNodes:
+        """Return a watch for a wait that any of these nodes can end."""
+        return LostNodes(self._cluster, nodes, self._recovery_s if self._notices_exits else None)
 
     async def play(self, script: Script, roles: Mapping[str, tuple[Node, ...]]) -> Played:
         """Execute the steps, and then stop the faults that are still active. Lasting faults are left to the runner.
@@ -151,13 +186,28 @@ class ScenarioPlayer:
                 trigger = await self._execute(script, index, trigger, previous_began_ns)
             except _StepFailedError as error:
                 self._played.problem = f"step {index + 1}: {error}"
+                if script.is_episode and self._background is not None and not self._played.reached:
+                    del self._played.steps[index + 1 :]  # a replay must not crash at a point that this round never had
                 break
             previous_began_ns = began_ns
             self._played.completed = index + 1
         await self._points.end()
+        await self._stop_remaining()
+        self._nemesis.idle_since_ns = None
+        return self._played
+
+    async def _stop_remaining(self) -> None:
+        if self._background is not None:
+            # Any other fault may block the action. Not even a cancelled round may leave that running.
+            action = self._background.name
+            for name in [name for name in self._active if name != action]:
+                await self._stop(name)
+            try:
+                await self._stop_action(self._background)
+            except _StepFailedError as error:
+                self._played.problem = self._played.problem or str(error)
         while self._active and not self._is_cancelled():
             await self._stop(self._active[0])
-        return self._played
 
     def close(self) -> None:
         """Unsubscribe from the logs."""
@@ -169,11 +219,10 @@ class ScenarioPlayer:
         A line triggers only the next step. A node stays at its point until a step waits for something.
         """
         step = script.steps[index]
-        following = script.steps[index + 1 : index + 2]
         if not isinstance(step, Start | Stop):
             await self._points.release()
-        elif following and isinstance(following[0], WaitForPoint):  # this step is what leads to the point
-            await self._points.watch(self._build_watch(following[0], script, index + 1))
+        elif not (isinstance(step, Start) and step.in_background):
+            await self._watch_next_point(script, index)
         match step:
             case Wait(seconds):
                 await self._wait_until(lambda: False, seconds)
@@ -185,11 +234,33 @@ class ScenarioPlayer:
                 await self._wait_for_leader(seconds)
             case WaitForUpdate(seconds):
                 await self._wait_for_update(seconds, script.is_episode)
+            case EndWorkload(after_delete):
+                await self._end_workload(after_delete)
+            case Start(spec, roles, in_background=True):
+                await self._points.release()
+                watch = partial(self._watch_next_point, script, index)
+                await self._start_action(self._find_fault(spec), roles, watch, script.is_episode)
+                return None
             case Start(spec, roles) if not spec.lasting:
-                await self._start(self._find_fault(spec), roles, trigger)
+                await self._start(self._find_fault(spec), roles, trigger, script.is_episode)
+            case Stop(name) if self._background is not None and self._background.name == name:
+                await self._stop_action(self._background)
             case Stop(name):
                 await self._stop(name)
         return trigger if trigger and trigger.point and isinstance(step, Start | Stop) else None
+
+    async def _watch_next_point(self, script: Script, index: int) -> None:
+        """If the next step waits for a point, begin its watch now: the step at this index is what leads there."""
+        following = script.steps[index + 1 : index + 2]
+        if following and isinstance(following[0], WaitForPoint):
+            await self._points.watch(self._build_watch(following[0], script, index + 1))
+
+    async def _end_workload(self, after_delete: bool) -> None:
+        if after_delete:
+            self._has_last_delete = self._updates.watch_deletes()
+            await self._wait_until(self._has_last_delete, _DELETE_WAIT_S)
+            self._has_last_delete = None
+        self._nemesis.idle_since_ns = self._environment.now_ns()
 
     async def _wait_until(self, condition: Callable[[], bool], seconds: float, poll_s: float = _POLL_S) -> bool:
         """Return whether the condition holds within that time, or the round is cancelled."""
@@ -201,20 +272,26 @@ class ScenarioPlayer:
 
     async def _wait_for_update(self, seconds: float, is_episode: bool) -> None:
         cluster = self._cluster
-        has_update = self._watch_updates()
+        has_update = self._updates.watch_any()
+        exits = self.watch_exits(self._environment.nodes)
         remaining_s = seconds
-        step_s = _EXIT_POLL_S if is_episode and self._active else seconds
+        # The faults of an episode leave no node to spare.
+        needs_all = is_episode and bool(self._active)
+        step_s = _EXIT_POLL_S if needs_all or self._notices_exits else seconds
         poll_s = _PROMPT_POLL_S if is_episode and not self._active else _POLL_S
         while not await self._wait_until(has_update, min(step_s, remaining_s), poll_s):
             if (remaining_s := remaining_s - step_s) <= 0:
                 raise _StepFailedError(f"no update succeeded within {seconds:g} s")
-            if lost := await cluster.list_lost([*filterfalse(cluster.ledger.is_down, self._environment.nodes)]):
+            await _require_hope(exits, "no update succeeded")
+            expected = [*filterfalse(cluster.ledger.is_down, self._environment.nodes)]
+            if needs_all and (lost := await cluster.list_lost(expected)):
                 raise _StepFailedError(f"no update succeeded, and {', '.join(lost)} has exited")
 
     async def _wait_for_log(self, step: WaitForLog, since_ns: int) -> Trigger | None:
         """Wait for the line. It may have come since the previous step began, because that step is what causes it."""
         nodes = self._find_nodes(step.roles)
         deadline_ns = self._deadline_ns(step.seconds)
+        exits = self.watch_exits(nodes)
         while not self._is_cancelled():
             until_ns = min(self._deadline_ns(_POLL_S), deadline_ns)
             if trigger := await self._logs.wait_for_line(step.pattern, nodes, since_ns, until_ns):
@@ -223,6 +300,7 @@ class ScenarioPlayer:
             if until_ns == deadline_ns:
                 missing = f"no line that matches /{short(step.pattern)}/"
                 raise _StepFailedError(f"{', '.join(nodes)} logged {missing} within {step.seconds:g} s")
+            await _require_hope(exits, f"no line matched /{short(step.pattern)}/")
         return None
 
     def _build_watch(self, step: WaitForPoint, script: Script, index: int) -> PointWatch:
@@ -234,20 +312,12 @@ class ScenarioPlayer:
         watch = script.build_watch(index, self._find_nodes(step.roles))
         if not (isinstance(script.steps[index - 1], Start | Stop) if index else script.is_watched):
             await self._points.watch(watch)
-        deadlines_ns = [self._deadline_ns(step.seconds)]
-
-        def is_over() -> bool:
-            return self._environment.now_ns() >= min(deadlines_ns) or self._is_cancelled()
-
-        async def wait_for_start() -> None:
-            while not is_over() and not await self._have_started(watch.nodes):
-                await self._environment.sleep(_POLL_S)
-            deadlines_ns.append(self._deadline_ns(_AFTER_START_S))
-
-        if step.while_starting:  # in a task of its own, because a node that is held may not answer
-            self._environment.spawn(wait_for_start())
-        trigger = await self._points.wait_for_trigger(watch, is_over)
-        deadlines_ns.append(0)
+        action = self._background
+        trigger = await self._wait_for_hold(step, watch, is_first_start=script.is_watched)
+        if action is not None and action.completion is not None:
+            _require_begun(action.name, action.completion.value)  # or the point would have nothing to do with it
+        if action is not None and trigger is not None:
+            action.is_disturbed = True
         self._played.passed = self._points.passed
         if trigger is not None and trigger.point is not None:
             self._roles[SOURCE] = (trigger.node,)
@@ -257,6 +327,33 @@ class ScenarioPlayer:
             self._played.reached[index] = trigger.point
         elif not self._is_cancelled():
             raise self._note_miss(step, script, index, watch)
+        return trigger
+
+    async def _wait_for_hold(self, step: WaitForPoint, watch: PointWatch, is_first_start: bool) -> Trigger | None:
+        """Return the first node that is held. During an action, the step's time counts from when that is done."""
+        action = self._background
+        action_s = 0 if action is None else self._recovery_s
+        deadlines_ns = [self._deadline_ns(action_s + step.seconds)]
+
+        def is_over() -> bool:
+            return self._environment.now_ns() >= min(deadlines_ns) or self._is_cancelled()
+
+        async def give_up_after(condition: Callable[[], Awaitable[object]], seconds: float) -> None:
+            with suppress(EnvironmentFailure):  # the next observation of the node reports it
+                while not is_over() and not await condition():
+                    await self._environment.sleep(_POLL_S)
+                deadlines_ns.append(self._deadline_ns(seconds))
+
+        # Each condition has a task of its own, because a node that is held may not answer.
+        if step.while_starting:
+            have_started = partial(self._have_started, watch.nodes, is_first_start)
+            self._environment.spawn(give_up_after(have_started, _AFTER_START_S))
+        if action is not None:
+            self._environment.spawn(give_up_after(partial(action.is_done, self._cluster), step.seconds))
+        elif not is_first_start:  # then, as during an action, a node that has exited may be started again
+            self._environment.spawn(give_up_after(self.watch_exits(watch.nodes).explain_futility, 0))
+        trigger = await self._points.wait_for_trigger(watch, is_over)
+        deadlines_ns.append(0)
         return trigger
 
     def _note_miss(self, step: WaitForPoint, script: Script, index: int, watch: PointWatch) -> _StepFailedError:
@@ -272,7 +369,10 @@ class ScenarioPlayer:
             problem += f" in context /{short(watch.context)}/; its contexts were {format_contexts(contexts)}"
         return _StepFailedError(problem)
 
-    async def _have_started(self, nodes: Sequence[Node]) -> bool:
+    async def _have_started(self, nodes: Sequence[Node], is_first_start: bool) -> bool:
+        if not is_first_start:
+            lost = await self._cluster.list_lost(nodes)
+            nodes = [node for node in nodes if node not in lost]
         statuses = await self._cluster.statuses(nodes)
         has_leader = self._cluster.system.has_leader
         return all(node in statuses and (statuses[node].leader or not has_leader) for node in nodes)
@@ -283,6 +383,7 @@ class ScenarioPlayer:
         deadline_ns = self._deadline_ns(seconds)
         earlier = set(self._begun.leaders)
         term = self._begun.term
+        exits = self.watch_exits(others)
         while not self._is_cancelled():
             statuses = await self._cluster.statuses(others)
             earlier -= {node for node, status in statuses.items() if not status.leads or status.term > term}
@@ -291,43 +392,103 @@ class ScenarioPlayer:
             ]:
                 self._roles[SOURCE] = (max(leaders)[1],)
                 return
+            await _require_hope(exits, "no other node became the leader")
             if not await self._pause_before(deadline_ns) and not self._is_cancelled():
                 raise _StepFailedError(f"no other node became the leader within {seconds:g} s")
 
-    async def _start(self, fault: RecurringFault, roles: Roles, trigger: Trigger | None) -> None:
-        """Start the fault, retrying for a while if its targets are not available, for example during a restart."""
+    async def _start(self, fault: RecurringFault, roles: Roles, trigger: Trigger | None, is_episode: bool) -> None:
         name = fault.fault.name
+        request = self._build_request(fault, roles)
+        if trigger is not None:
+            request[AT if trigger.point else ON] = trigger.kind  # so that the schedule says what the fault followed
+        if self._background is not None:
+            self._background.is_disturbed = True
+            if fault.fault.is_crash(request):
+                await self._cluster.crash_gate.close(name)
+
+        async def attempt() -> object:
+            return (await self._nemesis.start(name, request, trigger=trigger)).value
+
+        outcome = await self._repeat_while_skipped(attempt, fault, roles, is_episode)
+        if isinstance(outcome, Skipped):
+            self._cluster.crash_gate.open(name)
+        else:
+            self._active.append(name)
+        self._begun = _require_begun(name, outcome)
+        self._played.point = self._begun.point or self._played.point
+        if trigger is not None and trigger.point is not None and self._played.point != trigger.point:
+            raise _StepFailedError(f"{name} came too late: {trigger.node} was no longer held at its point")
+        hit = fault.fault.decode_injection(self._begun.resolved or {}).main_targets
+        self._roles[PREVIOUS] = self._find_nodes(roles) if roles else hit
+
+    def _build_request(self, fault: RecurringFault, roles: Roles) -> dict[str, object]:
         request = dict[str, object](random_request(fault, self._random))
         if roles:
             request |= {str(fault.fault.aim()): "one", **fault.given, NODES: self._find_nodes(roles)}
-        if trigger is not None:
-            request[AT if trigger.point else ON] = trigger.kind  # so that the schedule says what the fault followed
-        deadline_ns = self._deadline_ns(MAX_EXTENSION_S)
+        return request
+
+    async def _repeat_while_skipped(
+        self, attempt: Callable[[], Awaitable[object]], fault: RecurringFault, roles: Roles, is_episode: bool
+    ) -> object:
+        """Return the outcome of the last attempt. Targets may be unavailable for a while, as during a restart."""
+        seconds = _ACTION_RETRY_S if is_episode and fault.fault.is_action else MAX_EXTENSION_S
+        if self._cluster.crash_gate.is_closed:  # the action cannot start any target meanwhile
+            seconds = 0
+        deadline_ns = self._deadline_ns(seconds)
+        targets = [self.watch_exits([node]) for node in self._find_nodes(roles)]  # the fault needs each of them
         while True:
-            completion = await self._nemesis.start(name, request, trigger=trigger)
-            outcome = completion.value
+            outcome = await attempt()
             if not isinstance(outcome, Skipped):
-                break
-            if not await self._pause_before(deadline_ns):
-                raise _StepFailedError(f"{name} could not be started: {outcome.reason}")
-        self._active.append(name)
-        if not isinstance(outcome, Begun):
-            raise _StepFailedError(f"{name} could not be applied")
-        self._begun = outcome
-        self._played.point = outcome.point or self._played.point
-        if trigger is not None and trigger.point is not None and self._played.point != trigger.point:
-            raise _StepFailedError(f"{name} came too late: {trigger.node} was no longer held at its point")
-        hit = fault.fault.decode_injection(outcome.resolved or {}).main_targets
-        self._roles[PREVIOUS] = self._find_nodes(roles) if roles else hit
+                return outcome
+            losses = [await target.explain_futility() for target in targets]
+            if any(losses) or not await self._pause_before(deadline_ns):
+                return outcome
 
     async def _stop(self, name: str) -> None:
         """Stop the fault. As in a random schedule, it first gets some more time if there is no evidence of it yet."""
         self._active.remove(name)
         deadline_ns = self._deadline_ns(MAX_EXTENSION_S)
+        exits = self.watch_exits(self._environment.nodes)
         while _awaits_evidence((await self._nemesis.stop(name, only_if_proved=True)).value):
-            if not await self._pause_before(deadline_ns):
+            if await exits.explain_futility() or not await self._pause_before(deadline_ns):
                 await self._nemesis.stop(name)
-                return
+                break
+        self._cluster.crash_gate.open(name)
+
+    # -- an action in the background. Every part of it has a timeout, so the waits for it need none.
+
+    async def _start_action(
+        self, fault: RecurringFault, roles: Roles, prepare: Callable[[], Awaitable[None]], is_episode: bool
+    ) -> None:
+        """Start the action, and return once it is under way."""
+        name = fault.fault.name
+        request = self._build_request(fault, roles)
+
+        async def carry_out(action: BackgroundAction) -> None:
+            action.completion = await self._nemesis.start(name, request, background=action)
+
+        async def attempt() -> object:
+            await self._points.end()  # the watch of an earlier attempt
+            action = self._background = BackgroundAction(name, prepare, is_disturbed=bool(self._active))
+            self._environment.spawn(carry_out(action))
+            while action.begun is None and action.completion is None:
+                await self._environment.sleep(_PROMPT_POLL_S)
+            await self._wait_until(lambda: action.completion is not None, _HEAD_START_S, _PROMPT_POLL_S)
+            return action.begun if action.completion is None else action.completion.value
+
+        outcome = await self._repeat_while_skipped(attempt, fault, roles, is_episode)
+        self._active.append(name)
+        self._begun = _require_begun(name, outcome)
+        self._roles[PREVIOUS] = self._begun.nodes
+
+    async def _stop_action(self, action: BackgroundAction) -> None:
+        while action.completion is None:
+            await self._environment.sleep(_PROMPT_POLL_S)
+        self._background = None
+        await self._stop(action.name)
+        _require_begun(action.name, action.completion.value)
+
+    # -- roles and time
 
     def _find_nodes(self, roles: Roles) -> tuple[Node, ...]:
         """Return the nodes that have one of these roles, in cluster order."""
@@ -349,6 +510,19 @@ class ScenarioPlayer:
 def estimate_longest_round_s(steps: Sequence[Step]) -> float:
     """Return how long the steps take if each uses up all the time that it has."""
     return sum(getattr(step, "seconds", 2 * MAX_EXTENSION_S) for step in steps)
+
+
+async def _require_hope(exits: LostNodes, problem: str) -> None:
+    if reason := await exits.explain_futility():
+        raise _StepFailedError(f"{problem}, and {reason}")
+
+
+def _require_begun(name: str, outcome: object) -> Begun:
+    if isinstance(outcome, Skipped):
+        raise _StepFailedError(f"{name} could not be started: {outcome.reason}")
+    if not isinstance(outcome, Begun):
+        raise _StepFailedError(f"{name} could not be applied")
+    return outcome
 
 
 def _awaits_evidence(outcome: object) -> bool:

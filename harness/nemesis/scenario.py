@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis import UNRESERVED_FAULTS, fault_type
 from splitbrain.harness.nemesis.fault import AT, ON, find_target, find_trigger_problem, has_trigger
 from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
@@ -41,6 +41,8 @@ FOLLOWERS: Final = "followers"
 PREVIOUS: Final = "previous"
 """The nodes that the last `start` step hit; for a partition, those that it cut off."""
 
+IN_BACKGROUND: Final = "in the background"
+
 MAX_STEPS: Final = 10_000
 _MAX_STEP_LENGTH = 1000
 _DURATION = time_ms("500ms", maximum=3_600_000)
@@ -48,7 +50,8 @@ _UNUSED_INTERVAL_S = 10.0
 """A spec must have an interval, even though the steps decide when its fault begins."""
 
 _FORMS = (
-    "`wait 2s`, `start FAULT`, `start FAULT on ROLE`, `stop FAULT`, `next round`, or `wait up to 10s for` followed by "
+    "`wait 2s`, `start FAULT [on ROLE] [in the background]`, `stop FAULT`, `end workload [after a delete]`, "
+    "`next round`, or `wait up to 10s for` followed by "
     "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/ [in context /PATTERN/]`, `a new leader`, "
     "`an update` or `the first update`"
 )
@@ -117,14 +120,19 @@ class WaitForUpdate(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True):
-    """Start the fault of `spec`. Without `roles`, it chooses its targets as it does in a random schedule."""
+    """Start the fault of `spec`. Without `roles`, it chooses its targets as it does in a random schedule.
+
+    An operator's action can start `in_background`: the next steps then do not wait until it has been carried out.
+    """
 
     spec: NemesisSpec
     roles: Roles = ()
+    in_background: bool = False
 
     def __str__(self) -> str:
         fault = format_fault(self.spec.name, self.spec.given) + (":lasting" if self.spec.lasting else "")
-        return f"start {fault} on {', '.join(self.roles)}" if self.roles else f"start {fault}"
+        start = f"start {fault} on {', '.join(self.roles)}" if self.roles else f"start {fault}"
+        return f"{start} {IN_BACKGROUND}" if self.in_background else start
 
 
 class Stop(Struct, frozen=True):
@@ -136,13 +144,22 @@ class Stop(Struct, frozen=True):
         return f"stop {self.fault}"
 
 
+class EndWorkload(Struct, frozen=True):
+    """Let the clients rest until the final reads of the round. With `after_delete`, first wait briefly for a delete."""
+
+    after_delete: bool = False
+
+    def __str__(self) -> str:
+        return "end workload after a delete" if self.after_delete else "end workload"
+
+
 class NextRound(Struct, frozen=True):
     """End the round here. The next round has the steps that follow."""
 
 
 NEXT_ROUND: Final = "next round"
 
-Step = Wait | WaitForLog | WaitForPoint | WaitForLeader | WaitForUpdate | Start | Stop | NextRound
+Step = Wait | WaitForLog | WaitForPoint | WaitForLeader | WaitForUpdate | Start | Stop | EndWorkload | NextRound
 
 
 def split_rounds(steps: Sequence[Step]) -> list[list[Step]]:
@@ -205,6 +222,7 @@ def parse_scenario(scenario: Sequence[str], custom: Collection[str] | None = Non
         try:
             step = _parse_step(text.strip(), custom)
             _require_valid_order(steps[first:], step)
+            _require_valid_overlap(steps[first:], step)
             if index and awaits_first_update([step]):
                 raise ValueError("only the first step can wait for the first update; write `an update`")
             if isinstance(step, NextRound):
@@ -241,9 +259,12 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
         return WaitForLeader(seconds) if match[2] else WaitForUpdate(seconds, is_first=bool(match[3]))
     if text.split() == NEXT_ROUND.split():
         return NextRound()
-    # For example `start kill on leader, follower`.
-    if match := re.fullmatch(r"start +(\S+)(?: +on +(.+))?", text):
-        return _parse_start(match[1], _split_roles(match[2]) if match[2] else (), custom)
+    if match := re.fullmatch(r"end +workload( +after +a +delete)?", text):
+        return EndWorkload(after_delete=bool(match[1]))
+    # For example `start kill on leader, follower` or `start shutdown on leader in the background`.
+    if match := re.fullmatch(r"start +(\S+)(?: +on +(.+?))?( +in +the +background)?", text):
+        start = _parse_start(match[1], _split_roles(match[2]) if match[2] else (), custom)
+        return _move_to_background(start, custom) if match[3] else start
     if match := re.fullmatch(r"stop +([^\s:]+)", text):
         return Stop(match[1])
     raise ValueError(f"write {_FORMS}")
@@ -287,6 +308,35 @@ def _parse_start(item: str, roles: Roles, custom: Collection[str] | None) -> Sta
     return Start(spec, roles)
 
 
+def _move_to_background(start: Start, custom: Collection[str] | None) -> Start:
+    """Raise ValueError unless the step starts an operator's action."""
+    may_be_custom = UNRESERVED_FAULTS if custom is None else custom
+    if start.spec.lasting or not fault_type(start.spec.name, may_be_custom).is_action:
+        actions = "membership, transfer, upgrade, shutdown and the adapter's own faults"
+        raise ValueError(f"only {actions} can start {IN_BACKGROUND}, and not as lasting faults")
+    return Start(start.spec, start.roles, in_background=True)
+
+
+def _require_valid_overlap(earlier: Sequence[Step], step: Step) -> None:
+    """Raise ValueError if the step and an action in the background could wait for each other."""
+    active: dict[str, Start] = {}
+    for other in earlier:
+        if isinstance(other, Start):
+            active[other.spec.name] = other
+        elif isinstance(other, Stop):
+            del active[other.fault]
+    action = next((name for name, start in active.items() if start.in_background), None)
+    if action is None:
+        return
+    others = [name for name in active if name != action]
+    if step == Stop(action) and others:
+        raise ValueError(f"{others[0]} may keep {action} from ending; put `stop {others[0]}` before this step")
+    if isinstance(step, Start) and not step.spec.lasting:
+        fault = fault_type(step.spec.name)
+        if step.in_background or fault.loses_data or (fault.is_action and fault.holds_nodes):
+            raise ValueError(f"{action} is still active {IN_BACKGROUND}; put `stop {action}` before this step")
+
+
 def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
     """Raise ValueError if the step cannot follow the earlier ones."""
     if earlier and _is_lasting(earlier[-1]) and not _is_lasting(step):
@@ -311,7 +361,11 @@ def _require_valid_order(earlier: Sequence[Step], step: Step) -> None:
         raise ValueError("no fault has hit the leader; start one first")
     if SOURCE in roles and not any(isinstance(other, WaitForLog | WaitForPoint | WaitForLeader) for other in earlier):
         raise ValueError(f"`{SOURCE}` means the node that ended a wait, but no earlier step waits for one")
-    if find_first_start(earlier) and (isinstance(step, WaitForLeader | WaitForUpdate) or _is_lasting(step)):
+    if isinstance(step, WaitForUpdate | EndWorkload) and any(isinstance(other, EndWorkload) for other in earlier):
+        raise ValueError("an earlier step has ended the workload for this round")
+    if find_first_start(earlier) and (
+        isinstance(step, WaitForLeader | WaitForUpdate | EndWorkload) or _is_lasting(step)
+    ):
         raise ValueError("in the first start, there is no cluster yet")
     if isinstance(step, NextRound) and not earlier:
         raise ValueError("the round has no step")

@@ -15,11 +15,13 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.background import BackgroundAction
 from splitbrain.harness.nemesis.controller import Announce, FaultController
 from splitbrain.harness.nemesis.history import (
     ONLY_IF_PROVED,
     OVERTIME,
     RESOLVED,
+    Begun,
     Continued,
     FaultOutcome,
     Skipped,
@@ -50,6 +52,8 @@ class Nemesis:
         self._runtime = runtime
         self._controller = controller
         self._record = record
+        self.idle_since_ns: int | None = None
+        """When a scenario has ended the workload of the current round, if it has."""
         self._is_closed = False
         self._pending_undos: dict[str, Continued] = {}
         """Faults that were lifted, but whose effect remains until the cluster completes the undo."""
@@ -71,6 +75,7 @@ class Nemesis:
         asked: Mapping[str, object],
         resolved: Mapping[str, object] | None = None,
         trigger: Trigger | None = None,
+        background: BackgroundAction | None = None,
     ) -> Completion:
         """Start a fault. Repeat the injection `resolved` if there is one; otherwise resolve the request `asked`.
 
@@ -84,7 +89,9 @@ class Nemesis:
         recorded = None if resolved is None else kind.decode_injection(resolved)
 
         async def begin(announce: Announce) -> FaultOutcome:
-            outcome = await self._controller.begin(fault, recorded, announce, trigger)
+            outcome = await self._controller.begin(fault, recorded, announce, trigger, background)
+            if isinstance(outcome, Begun) and self.idle_since_ns is not None:
+                outcome = replace(outcome, idle_since_ns=self.idle_since_ns)
             if recorded is not None:
                 announce()  # if it could not be repeated, the history says why
             return replace(outcome, asked=asked)

@@ -11,11 +11,12 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.clients.base import ANSWERS, Client
+from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.context import Thread
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.player import ScenarioPlayer
+from splitbrain.harness.nemesis.player import ScenarioPlayer, Updates
 from splitbrain.harness.nemesis.scenario import (
     WaitForLog,
 )
@@ -31,6 +32,9 @@ from splitbrain.harness.systems.faults import list_custom_faults
 
 _RANDOM_STREAMS = ("generator", "clients", NEMESIS)
 """The names of a test's random streams. Each is seeded separately, so draws from one do not affect the others."""
+
+_DELETES = ("erase", "remove", "delete", "dequeue")
+"""The operations for which the step `end workload after a delete` waits."""
 
 
 class Actors(msgspec.Struct):
@@ -136,9 +140,15 @@ def create_player(
         nemesis,
         patterns={step.pattern for step in session.test.steps if isinstance(step, WaitForLog)},
         find_fault=lambda spec: source.find_fault(spec, faults),
-        watch_updates=lambda: watch_updates(session.recorder, session.workload.is_update),
+        updates=Updates(
+            watch_any=partial(watch_updates, session.recorder, session.workload.is_update),
+            watch_deletes=partial(watch_updates, session.recorder, lambda event: event.f in _DELETES),
+        ),
         random=source.random,
         is_cancelled=session.has_ended_early,
+        recovery_s=session.test.recovery_limit_s,
+        # The seed of a simulation must keep its history.
+        notices_exits=session.test.has_revision(REALISTIC_DATA) or not session.environment.is_simulated,
     )
 
 

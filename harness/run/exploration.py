@@ -14,20 +14,38 @@ from splitbrain.harness.checks.exercised import POINT, Request
 from splitbrain.harness.checks.judge import Results, add_warnings
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
-from splitbrain.harness.cluster.ledger import KILLED, SHUT_DOWN
+from splitbrain.harness.cluster.ledger import KILLED, SHUT_DOWN, UPGRADED
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.points import group_contexts
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.explore.actions import ActionTurns, list_items
 from splitbrain.harness.explore.episodes import SERVICE_WAIT_S, SURVEY_S, Episodes
 from splitbrain.harness.explore.memory import Memory, name_subject
-from splitbrain.harness.explore.sweep import CRASHES, ERRORS, FIRST_UPDATES, KILL, Aim, Crash, FailedPoint, Sweep
+from splitbrain.harness.explore.sweep import (
+    CRASHES,
+    ERRORS,
+    FIRST_UPDATES,
+    KILL,
+    Aim,
+    Crash,
+    FailedPoint,
+    Sweep,
+    name_sweep,
+)
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
+from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
 from splitbrain.harness.nemesis.player import Played, Script
-from splitbrain.harness.nemesis.scenario import WaitForPoint, WaitForUpdate, awaits_first_update, parse_scenario
+from splitbrain.harness.nemesis.scenario import (
+    Scenario,
+    WaitForPoint,
+    WaitForUpdate,
+    awaits_first_update,
+    parse_scenario,
+)
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
@@ -42,6 +60,9 @@ _POLL_S = 0.1
 
 _MIN_GUESS_S = 1.0
 """The shortest wait for a point that may not exist."""
+
+_UNAIMED_SHARE = 0.4
+"""The share of the episodes of `points-actions` that disturb an action without waiting for a point."""
 
 
 class ExploredRounds:
@@ -68,6 +89,11 @@ class ExploredRounds:
         self.substitutes = SubstituteRounds()
         self._situation = find_situation(test)
         """Once the nodes are set up, it lacks the faults that are not possible on them."""
+        named = [spec.name for spec in asked.nemesis if spec.named]
+        self._turns = ActionTurns(self.random, self._situation.custom, named)
+        self._action: str | None = None
+        """The operator's action of the current episode."""
+        self._has_upgraded_all = False
         self._aim: Aim | None = None
         self._retry: FailedPoint | None = None
         """The failure at which the current episode aims."""
@@ -84,7 +110,7 @@ class ExploredRounds:
         self._restart_s: float | None = None
 
     async def find_obstacle(self, cluster: Cluster, faults: Sequence[RecurringFault]) -> str | None:
-        if len(self._misses) >= MAX_INCOMPLETE_ROUNDS and (self._test.crashes_first_start or not self._hits):
+        if len(self._misses) >= self._max_misses and (self._test.crashes_first_start or not self._hits):
             return f"no episode reached a point; in the last, {self._misses[-1]}"
         no_points = await cluster.describe_missing_points() if self._has_points else None
         self._situation = replace(self._situation, faults=[fault.fault.name for fault in faults], no_points=no_points)
@@ -104,19 +130,34 @@ class ExploredRounds:
         if is_first and test.behaviour_revision and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
 
-        aim = self._choose_aim() if self._has_points else None
+        unaimed = self._choose_action(cluster, patience_s) if self._profile == profiles.ACTIONS else None
+        aim = self._choose_aim() if self._has_points and unaimed is None else None
         self._aim = aim
         if aim is not None and aim.is_survey:
             cluster.environment.spawn(self._survey(cluster))
 
         episodes = self._create_episodes(cluster, patience_s)
-        steps = parse_scenario(episodes.draw(self._profile, aim))
+        steps = parse_scenario(unaimed or episodes.draw(self._profile, aim))
         if test.behaviour_revision and self._has_updates and not test.crashes_first_start:
             steps.insert(0, WaitForUpdate(self._update_limit_s))
         script = Script(steps, is_episode=bool(test.behaviour_revision))
         if aim is None:
             return script
         return replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)
+
+    def _choose_action(self, cluster: Cluster, patience_s: float) -> Scenario | None:
+        """Choose the action of the next episode. Return its steps, unless it is to aim at a point."""
+        upgraded = {down.node for down in cluster.ledger.downtime if down.cause == UPGRADED}
+        self._has_upgraded_all = upgraded.issuperset(self._test.nodes)
+        self._aim = None
+        if retry := self._choose_retry(self._memory.read(), is_control=False):
+            self._action = retry.action
+            return None
+        # If only `upgrade` is possible and every node has had it, the episode says that it cannot be started.
+        self._action = self._turns.choose(self._actions or list_items(self._situation))
+        if self._has_time and self._can_play_again and self.random.random() < _UNAIMED_SHARE:
+            return self._create_episodes(cluster, patience_s).disturb_action(self._action)
+        return None
 
     async def choose_control_script(self, cluster: Cluster) -> Script | None:
         """Learn the points of the first start, and cut the power after it, unless the nodes have written nothing."""
@@ -172,8 +213,10 @@ class ExploredRounds:
     def _choose_aim(self) -> Aim:
         with self._memory.open() as sweep:
             if retry := self._choose_retry(sweep, is_control=False):
+                self._action = retry.action
                 return retry
-            return self._avoid_failures(sweep).choose(self._profile, self._activity, self._crashes, self.random)
+            aim = self._avoid_failures(sweep).choose(self._sweep_name, self._activity, self._crashes, self.random)
+        return replace(aim, action=self._action)
 
     def _choose_retry(self, sweep: Sweep, is_control: bool) -> Aim | None:
         """Return the aim of the next failed point that this episode can retry, if there is one."""
@@ -181,6 +224,8 @@ class ExploredRounds:
         def can_retry(failure: FailedPoint) -> bool:
             # The power failure after the first updates is played on the control, and nothing else is.
             fits_cluster = (failure.point == FIRST_UPDATES) == is_control
+            if self._profile == profiles.ACTIONS and failure.action not in self._actions:
+                return False
             lacks_stress = failure.is_stressed and not self._is_stressed
             return self._is_due(failure) and failure.profile == self._profile and fits_cluster and not lacks_stress
 
@@ -224,6 +269,8 @@ class ExploredRounds:
             has_crashed = not played.problem
             if has_crashed:
                 self._note_hit(self._describe_crash(aim, FIRST_UPDATES, played), played, has_failed)
+        elif aim.action is not None and played.reached:
+            self._note_escape(aim, played)
         elif not has_failed and self._retry is None:
             self._note_miss(aim, played)
 
@@ -243,19 +290,27 @@ class ExploredRounds:
             first=aim.first,
             context=played.point.context if played.point else None,
             first_context=played.reached[min(played.reached)].context if aim.first else None,
+            action=aim.action,
         )
 
     def _note_hit(self, crash: FailedPoint, played: Played, has_failed: bool) -> None:
         with self._memory.open() as sweep:
-            sweep.note_hit(self._profile, self._activity, crash.point, crash.crash, played.passed)
+            sweep.note_hit(self._sweep_name, self._activity, crash.point, crash.crash, played.passed)
             sweep.contexts.note_passed(self._activity, played.passed)
             if crash.context is not None:
-                sweep.contexts.note_hit(self._profile, crash.point, crash.context, crash.crash)
+                sweep.contexts.note_hit(self._sweep_name, crash.point, crash.context, crash.crash)
             if has_failed or self._retry is None:
                 sweep.note_outcome(crash, has_failed)
         if has_failed:
             self._retried.append(str(crash))
         self._warnings.pop(f"avoided {crash}", None)
+
+    def _note_escape(self, aim: Aim, played: Played) -> None:
+        """Count a try at a point whose node has exited before the crash, or all later episodes would aim there."""
+        self._misses.append(played.problem)
+        with self._memory.open() as sweep:
+            for point in played.reached.values():
+                sweep.note_hit(self._sweep_name, self._activity, point.name, aim.crash, played.passed)
 
     def _note_miss(self, aim: Aim, played: Played) -> None:
         self._misses.append(played.problem)
@@ -281,8 +336,19 @@ class ExploredRounds:
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Without points, an incomplete round is no reason to exceed the time limit: its faults were real."""
         self._has_time = measure_rounds(rounds) < self._test.time_limit_s
-        is_untested = self._has_points and not self._hits and len(self._misses) < MAX_INCOMPLETE_ROUNDS
-        return self._has_time or is_untested or self.substitutes.is_pending
+        is_untested = self._has_points and not self._hits and len(self._misses) < self._max_misses
+        return self._has_time or is_untested or self.substitutes.is_pending or self._lacks_episodes(rounds)
+
+    def _lacks_episodes(self, rounds: Sequence[Round]) -> bool:
+        test = self._test
+        assert test.explore
+        wanted = test.explore.nested_episodes
+        if self._profile != profiles.NESTED or len(rounds) >= wanted:
+            return False
+        if measure_rounds(rounds) < test.time_limit_s + profiles.allow_overtime_s(wanted, test.recovery_limit_s):
+            return True
+        self._warnings["episodes"] = f"only {len(rounds)} of {wanted} episodes were played; raise --time-limit"
+        return False
 
     def amend(self, results: Results) -> Results:
         """Remember the run's points. Add the failed points that it retried, and those that are left to its campaign."""
@@ -310,8 +376,25 @@ class ExploredRounds:
         return [
             failure
             for failure in self._memory.read().failures
+            if failure.action in (None, *list_items(situation))
             if failure.profile in possible and self._is_due(failure) and str(failure) not in self._retried
         ]
+
+    @property
+    def _actions(self) -> list[str]:
+        """The actions that are still possible."""
+        used_up = [UpgradeFault.name] if self._has_upgraded_all else []
+        return [action for action in list_items(self._situation) if action not in used_up]
+
+    @property
+    def _max_misses(self) -> int:
+        """After so many episodes without any point, the profile gives up. Some actions may have no points at all."""
+        action_count = len(list_items(self._situation)) if self._profile == profiles.ACTIONS else 0
+        return MAX_INCOMPLETE_ROUNDS + action_count
+
+    @property
+    def _sweep_name(self) -> str:
+        return name_sweep(self._profile, self._action)
 
     @property
     def _crashes(self) -> list[Crash]:
@@ -359,7 +442,7 @@ class ExploredRounds:
     @property
     def _activity(self) -> str:
         """What the nodes are doing, which decides the points that they come to. I/O errors hit normal service."""
-        activity = profiles.SERVICE if self._profile == profiles.ERRORS else self._profile
+        activity = profiles.SERVICE if self._profile == profiles.ERRORS else self._sweep_name
         return f"{activity} with stress" if self._is_stressed else activity
 
 

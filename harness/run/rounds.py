@@ -129,8 +129,11 @@ class RoundPlayer(msgspec.Struct, frozen=True):
             if not outcome.done():  # its waiter may have been cancelled
                 outcome.set_result(played)
 
+        def is_over() -> bool:
+            return outcome.done() or self.is_cancelled() or self.player.has_ended_workload()
+
         environment.spawn(play_steps())
-        await self.driver.drive(Until(lambda: outcome.done() or self.is_cancelled(), operations))
+        await self.driver.drive(Until(is_over, operations))
         played = await outcome
         return Round(begin_s, environment.now_ns() / 1e9, tuple(nodes) if has_leader else ()), played
 
@@ -138,7 +141,8 @@ class RoundPlayer(msgspec.Struct, frozen=True):
         """Return the leader, and then the other nodes in random order. None if there is no leader for too long."""
         environment = self.cluster.environment
         deadline_ns = environment.now_ns() + int(_READY_TIMEOUT_S * 1e9)
-        while environment.now_ns() < deadline_ns:
+        exits = self.player.watch_exits(environment.nodes)
+        while environment.now_ns() < deadline_ns and not await exits.explain_futility():
             statuses = await self.cluster.statuses()
             if leaders := [(status.term, node) for node, status in statuses.items() if status.leads]:
                 _, leader = max(leaders)
@@ -154,7 +158,10 @@ class RoundPlayer(msgspec.Struct, frozen=True):
         """
         environment = self.cluster.environment
         deadline_ns = environment.now_ns() + int(_READY_TIMEOUT_S * 1e9)
+        exits = self.player.watch_exits(environment.nodes)
         while environment.now_ns() < deadline_ns and not any(map(is_answer, self.recorder.peek(first_index))):
+            if await exits.explain_futility():
+                return
             await environment.sleep(_POLL_S)
 
         deadline_ns = environment.now_ns() + int(_ALL_NODES_TIMEOUT_S * 1e9)

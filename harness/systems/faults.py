@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import copy
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
+from itertools import filterfalse
+from random import Random
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.systems.checks import Check, accepts_arguments, format_default_name
+from splitbrain.harness.systems.checks import Check, accepts_arguments, format_default_name, validate_stress_settings
 
 if TYPE_CHECKING:
     from splitbrain.harness.nodes.location import NodeLocation
@@ -43,6 +45,8 @@ class Fault:
     """How long one call of `start` or `stop` may take."""
     may_crash: bool = False
     """Whether a target node may crash, or refuse to start, while the fault is active. It is started afterwards."""
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {}
+    """Like the adapter's, but only for the profile `points-actions`: settings that divide the work into many steps."""
     system: System
     """The adapter of the run, for example to read its `tuning`."""
 
@@ -67,6 +71,22 @@ class Fault:
         return None
 
 
+class AddedAction(Fault):
+    """A fault that a built-in adapter has gained when users already had subclasses of it. Those must keep working.
+
+    A subclass does not get the action if it has a fault of that name. Neither does one with its own `status`, whose
+    nodes may not accept the built-in adapter's connections.
+    """
+
+
+def is_added_action(entry: object) -> bool:
+    return _is_instance_or_subclass(entry, AddedAction)
+
+
+def _is_built_in(definition: object) -> bool:
+    return getattr(definition, "__module__", "").startswith("splitbrain.")
+
+
 def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] | Fault]:
     """Return the classes and instances in an adapter's `faults` by name. Raises `UsageError` if one is invalid."""
     declared: object = system.faults
@@ -74,13 +94,29 @@ def list_custom_faults(system: type[System] | System) -> dict[str, type[Fault] |
     if not any(_is_instance_or_subclass(entry, Fault | Check) or hasattr(entry, "start") for entry in entries):
         return {}  # an older adapter may use the attribute for something else
     faults: dict[str, type[Fault] | Fault] = {}
-    for entry in entries:
+    for entry in filterfalse(is_added_action, entries):
         if (problem := _find_problem(entry)) is not None:
             raise UsageError(f"--system {system.name}: `faults`: {problem}")
         if entry.name in faults:
             raise UsageError(f"--system {system.name}: `faults`: two faults are named {entry.name}")
         faults[entry.name] = entry
+    if _is_built_in(system.status) and _is_built_in(system.ask_status):
+        for entry in filter(is_added_action, entries):
+            faults.setdefault(entry.name, entry)
     return faults
+
+
+def draw_fault_stress(system: type[System], names: Collection[str], random: Random) -> dict[str, str]:
+    """Return a value for each of the `stress_settings` of the custom faults with these names. Raises `UsageError`."""
+    drawn: dict[str, str] = {}
+    for name, fault in list_custom_faults(system).items():
+        if name not in names:
+            continue
+        if not _is_built_in(fault):
+            validate_stress_settings(f"{system.name}: the fault {name}", fault.stress_settings, system.settings)
+        drawn |= {setting: random.choice(values) for setting, values in fault.stress_settings.items()}
+    # A subclass of a built-in adapter may replace `settings`, and still inherit the faults.
+    return {setting: value for setting, value in drawn.items() if value in system.settings.get(setting, ())}
 
 
 def _is_instance_or_subclass(entry: object, base: type | UnionType) -> bool:

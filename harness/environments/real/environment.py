@@ -21,7 +21,15 @@ from msgspec.structs import asdict, replace
 
 from splitbrain.harness.agent.deadline import choose_bound_s, scale_to_load
 from splitbrain.harness.agent.libfaketime import FILE as FAKETIME_FILE
-from splitbrain.harness.agent.measurements import KINDS, NO_ROLE, Listener, ProcessCounts, ProcessExit, ProcessSample
+from splitbrain.harness.agent.measurements import (
+    HELD,
+    KINDS,
+    NO_ROLE,
+    Listener,
+    ProcessCounts,
+    ProcessExit,
+    ProcessSample,
+)
 from splitbrain.harness.agent.network.addresses import Addresses, is_routable_ipv6
 from splitbrain.harness.agent.network.shaping import Traffic
 from splitbrain.harness.agent.processes.exec_supervisor import CommandResult
@@ -393,8 +401,11 @@ class AgentEnvironment(AsyncioRuntime, Environment, Programs):
         """See `FaultActions.stop`. The shutdown is polled, because it may take longer than an agent may block."""
         was_running = (await self.sample_process(node)).is_running
         deadline_ns = self.now_ns() + int(timeout_s * 1e9)
+        # A node that is held at a crash point could not shut down. A hold at a point of the shutdown itself must last.
+        was_held = self.points is not None and await self.points.find_state(node) == HELD
         await self._call_agent(node, "terminate")
-        await self._layers.note_kill(node)  # a node that is held at a crash point could not shut down
+        if was_held:
+            await self._layers.note_kill(node)
         while True:
             is_left, was_killed = msgspec.convert(await self._call_agent(node, "shutdown_state"), tuple[bool, bool])
             if not is_left or self.now_ns() >= deadline_ns:

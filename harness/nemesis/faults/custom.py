@@ -61,6 +61,7 @@ class CustomFault(NodeFault, frozen=True, kw_only=True):
     choices = {"target": TARGET_WEIGHTS}
     injection = CustomInjection
     is_in_all = False
+    is_action = is_request = True
     needs_ready_nodes = is_undone_in_background = True
 
     @classmethod

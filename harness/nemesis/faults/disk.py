@@ -14,7 +14,7 @@ from splitbrain.harness.agent.measurements import DiskCounts, DiskLayerState
 from splitbrain.harness.cluster.base import Cluster, ClusterObservation
 from splitbrain.harness.cluster.ledger import DATA_REPLACED, DISK_ERROR, EXITS, LOGS, RECOVERY
 from splitbrain.harness.environments.base import Capability, DiskSetting, Node
-from splitbrain.harness.nemesis.fault import About, NodeFault
+from splitbrain.harness.nemesis.fault import AT, About, NodeFault
 from splitbrain.harness.nemesis.faults.process import Killed
 from splitbrain.harness.nemesis.history import Evidence
 from splitbrain.harness.nemesis.injection import Injection, Observations, build_node_evidence, nonzero_counts
@@ -141,7 +141,7 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
             await cluster.environment.set_disk(node, DiskSetting())
             if self.setting.causes_errors:
                 await self._end_excuse(cluster, node)
-            await cluster.start(node)
+            await cluster.start_after_crash(node)
 
         if self.setting.volatile and cluster.environment.has_processes and not self.is_sudden:
             others = self._list_intact_others(cluster)
@@ -314,6 +314,10 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
             return f"{_TIMES} must be an integer from 1 to 999999"
         others = {name: value for name, value in request.items() if name != _TIMES}
         return None if request.get("kind") in (*POWER_FAILURES, "fail-lose") else super().find_conflict(others)
+
+    @classmethod
+    def is_crash(cls, request: Mapping[str, object]) -> bool:
+        return AT in request and request.get("kind") in POWER_FAILURES
 
     @classmethod
     def needs_own_disk(cls, request: Mapping[str, object]) -> bool:

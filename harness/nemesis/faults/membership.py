@@ -172,6 +172,7 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
     seen_in_status = True
     holds_nodes = loses_data = True
     needs_majority = is_undone_in_background = True
+    is_action = True
     needs_peers = True
     pace = (0.5, 1.0)
 

@@ -81,7 +81,7 @@ class Killed(ProcessInjection, frozen=True):
         return await cluster.on_all(self.nodes, partial(self.kill, cluster))
 
     async def undo(self, cluster: Cluster) -> None:
-        await cluster.on_all(self.nodes, cluster.start)
+        await cluster.on_all(self.nodes, cluster.start_after_crash)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         observed = self.narrow(observed)
@@ -121,6 +121,10 @@ class KillFault(OutageFault, frozen=True, kw_only=True):
     def is_tolerable(cls, request: Mapping[str, object]) -> bool:
         return "role" not in request and super().is_tolerable(request)  # a role may have a single instance
 
+    @classmethod
+    def is_crash(cls, request: Mapping[str, object]) -> bool:
+        return True
+
     def resolve(self, view: ClusterView, random: Random) -> Killed:
         return Killed(_choose_role_nodes(self.target, self.role, view, random), self.role)
 
@@ -139,7 +143,7 @@ class Stopped(Injection, frozen=True):
         return outcomes
 
     async def undo(self, cluster: Cluster) -> None:
-        await Killed(self.nodes).undo(cluster)
+        await cluster.on_all(self.nodes, cluster.start)
 
     def evidence(self, observed: Observations) -> Evidence | None:
         outcomes = {node: hit for node, hit in (observed.hit or {}).items() if isinstance(hit, Shutdown)}
@@ -171,6 +175,7 @@ class ShutdownFault(OutageFault, frozen=True, kw_only=True):
     parameters = {"timeout": time_ms(f"{SHUTDOWN_TIMEOUT_S:g}s", minimum=100, maximum=600_000)}
     injection = Stopped
     is_in_all = False
+    is_action = True
     pace = KillFault.pace
 
     timeout: Annotated[float, Meta(ge=100, le=600_000)] = SHUTDOWN_TIMEOUT_S * 1000

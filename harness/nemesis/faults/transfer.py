@@ -45,6 +45,7 @@ class TransferFault(NodeFault, frozen=True, kw_only=True):
     capability = Capability.TRANSFER
     choices = {"target": {"one": 4, "former-leader": 1, "behind": 1}}
     injection = Transferred
+    is_action = is_request = True
     needs_peers = True
     seen_in_status = True
     pace = (0.1, 0.9)

@@ -50,6 +50,7 @@ class UpgradeFault(NodeFault, frozen=True, kw_only=True):
     choices = {"target": {"one": 1, "leader": 0}}
     injection = Upgraded
     is_in_all = False
+    is_action = True
     holds_nodes = needs_ready_nodes = True
     # Frequent, since a run has to reach every node.
     pace = (0.1, 0.4)

@@ -1,0 +1,48 @@
+"""Choose the operator's action for the next episode of `points-actions`. This module does no I/O.
+
+An action is written as an item of `--nemesis`, such as `compact` or `membership:add`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from random import Random
+
+from splitbrain.harness.definition.profiles import Situation
+
+_ITEMS = {"membership": ("membership:add", "membership:remove")}
+
+_BUILT_IN_COST = 3
+"""An adapter's own fault gets this many episodes for each of a built-in action. Nothing else reaches its code."""
+
+
+def list_items(situation: Situation) -> list[str]:
+    """Return the actions that are possible."""
+    return [item for name in situation.actions for item in _ITEMS.get(name, (name,))]
+
+
+def name_fault(action: str) -> str:
+    return action.partition(":")[0]
+
+
+class ActionTurns:
+    """Shares the episodes of one run among the actions. A run may be too short for all, so their order is random."""
+
+    def __init__(self, random: Random, custom: Collection[str], named: Collection[str]) -> None:
+        self._random = random
+        self._custom = custom
+        self._named = named
+        self._turns = Counter[str]()
+
+    def choose(self, actions: Sequence[str]) -> str:
+        """Return the action whose turn it is. Those that the user has named come first."""
+        untried = [action for action in actions if not self._turns[action]]
+        requested = [action for action in untried if name_fault(action) in self._named]
+        action = min(requested or actions, key=self._draw_due_time)
+        self._turns[action] += 1
+        return action
+
+    def _draw_due_time(self, action: str) -> float:
+        cost = 1 if action in self._custom else _BUILT_IN_COST
+        return cost * (self._turns[action] + self._random.random())
