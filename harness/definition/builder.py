@@ -139,7 +139,7 @@ def select_revision(test: Test) -> int:
     """Return the revision that `splitbrain run` gives the test if none is stated. Imports the adapter."""
     has_built_in_nodes = test.environment == "sim" and not test.simulates_programs
     keeps_digest = test.operations is not None or (has_built_in_nodes and not test.explore)
-    if not keeps_digest:
+    if not keeps_digest or test.preload:
         return revisions.LATEST
 
     # Known bugs are pinned to the seeds of these tests, so they stay as earlier releases defined them.

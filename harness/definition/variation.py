@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.harness.definition import options, presets, profiles
+from splitbrain.harness.definition.preload import draw_preload
 from splitbrain.harness.definition.presets import Variation
 from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.definition.test import (
@@ -82,7 +83,7 @@ def _explore(test: Test, exploration: Exploration) -> Test:
     if profile == profiles.NESTED:
         drawn, asked = _add_clients(drawn, asked, exploration.given)
         return _allow_retries(drawn, asked)
-    return replace(drawn, variation=asked)
+    return draw_preload(replace(drawn, variation=asked), possible, rotation)
 
 
 def _shorten(test: Test, asked: Variation) -> tuple[Test, Variation]:
@@ -176,7 +177,7 @@ def require_named(test: Test) -> None:
 
 def follows_from_seed(test: Test) -> bool:
     """Return whether its options and seed draw the test again. Not so if it was recorded with other profiles."""
-    return apply_profile(test.as_requested) == test
+    return apply_profile(test.as_requested) == test.as_drawn
 
 
 def find_situation(test: Test) -> profiles.Situation:

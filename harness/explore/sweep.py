@@ -151,8 +151,8 @@ class Aim(Struct, frozen=True):
 class FailedPoint(Struct, frozen=True):
     """A crash after which a run failed. `seed` and `campaign` are those of the latest such run.
 
-    A run with stress settings may reach points that others cannot. `passes` counts the retries that have not failed.
-    A failure that was stored without a `context` is retried in any.
+    A run with stress settings or many keys may reach points that others cannot. `passes` counts the retries that have
+    not failed. A failure that was stored without a `context` is retried in any.
     """
 
     profile: str
@@ -167,6 +167,7 @@ class FailedPoint(Struct, frozen=True):
     context: Context | None = None
     first_context: Context | None = None
     action: PointName | None = None
+    has_many_keys: bool = False
 
     def __str__(self) -> str:
         return f"{self.crash} at `{self.point}` in {name_sweep(self.profile, self.action)}"
@@ -185,7 +186,8 @@ def name_sweep(profile: str, action: str | None) -> str:
 class Sweep(Struct):
     """What is known about the points of one system.
 
-    An *activity* is a profile together with whether stress settings are on, since both decide which points occur.
+    An *activity* is a profile together with whether stress settings are on and keys are preloaded, since all these
+    decide which points occur.
 
     - `hits`: the number of crashes, by profile, point and kind.
     - `reachable`: the points of each activity. They are known once one of its episodes has run to its end.

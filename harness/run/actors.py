@@ -170,6 +170,7 @@ def _should_skip_faults(session: Session) -> bool:
     # The faults of the last second cannot wait, unless the schedule is adaptive and so may go into overtime.
     waiting_limit_s = test.time_limit_s + test.recovery_limit_s if is_adaptive else test.time_limit_s - 1
     now_ns = session.environment.now_ns()
-    has_time = now_ns < events[0].time + waiting_limit_s * 1e9
+    began_ns = events[0].time if session.preloaded is None else session.observations.began_ns or 0
+    has_time = now_ns < began_ns + waiting_limit_s * 1e9
     ignored_operations = () if session.policy.reads_show_recovery else session.workload.reads
     return has_time and liveness.is_down(events, now_ns, ignored_operations)

@@ -84,6 +84,7 @@ class ExploredRounds:
         self._has_points = self._profile in profiles.POINT_PROFILES
         self._campaign = _find_campaign(directory)
         self._is_stressed = test.tuning != asked.tuning
+        self._has_many_keys = bool(test.draws_preload or test.preload)
         self.fault_specs = test.nemesis
         self.random = Random(f"{test.seed}/scenario")
         self.substitutes = SubstituteRounds()
@@ -242,6 +243,8 @@ class ExploredRounds:
 
     def _is_due(self, failure: FailedPoint) -> bool:
         """Return whether the failure has yet to be retried."""
+        if failure.has_many_keys and not self._has_many_keys:
+            return False
         is_new = failure.seed == self._test.seed if self._campaign is None else failure.campaign != self._campaign
         return is_new and failure.crash in (KILL, *self._power_failures, *ERRORS)
 
@@ -291,6 +294,7 @@ class ExploredRounds:
             context=played.point.context if played.point else None,
             first_context=played.reached[min(played.reached)].context if aim.first else None,
             action=aim.action,
+            has_many_keys=self._has_many_keys,
         )
 
     def _note_hit(self, crash: FailedPoint, played: Played, has_failed: bool) -> None:
@@ -443,6 +447,8 @@ class ExploredRounds:
     def _activity(self) -> str:
         """What the nodes are doing, which decides the points that they come to. I/O errors hit normal service."""
         activity = profiles.SERVICE if self._profile == profiles.ERRORS else self._sweep_name
+        if self._has_many_keys:
+            activity += " on many keys"
         return f"{activity} with stress" if self._is_stressed else activity
 
 

@@ -84,7 +84,7 @@ def measure_rounds(rounds: Sequence[Round]) -> float:
 
 def watch_updates(recorder: HistoryFile, is_update: Callable[[Event], bool]) -> Callable[[], bool]:
     """Return a function that says whether an update has been invoked since this call, and has succeeded."""
-    index = len(recorder.peek())
+    index = len(recorder)
     updating = dict[Process, bool]()
 
     def has_update() -> bool:
@@ -117,7 +117,7 @@ class RoundPlayer(msgspec.Struct, frozen=True):
         environment = self.cluster.environment
         has_leader = self.cluster.system.has_leader
         begin_s = environment.now_ns() / 1e9
-        first_index = len(self.recorder.peek())
+        first_index = len(self.recorder)
         nodes = await self._order_by_role() if has_leader else environment.nodes
         if nodes is None:
             return Round(begin_s, environment.now_ns() / 1e9), Played(problem="no node claimed to be the leader")
