@@ -28,13 +28,13 @@ def create_workload(test: Test, system: System) -> Workload:
         workload.may_delete = bool(system.can_delete)
     max_bytes = find_max_value_bytes(system)
     if isinstance(workload, Register) and max_bytes is not None:
-        workload.padding = Padding(max_bytes)
+        workload.stored_padding = Padding(max_bytes)
     return workload
 
 
 def get_padding(workload: Workload) -> Padding | None:
     """Return how the workload varies the sizes of its values, if it does."""
-    return workload.padding if isinstance(workload, Register) else None
+    return workload.stored_padding if isinstance(workload, Register) else None
 
 
 def describe_unused_deletes(test: Test, system: System, workload: Workload) -> str | None:

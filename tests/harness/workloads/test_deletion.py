@@ -35,6 +35,7 @@ def apply(state, operation):
 
 def generate(name, seed, *, loses_all=False, **attributes):
     workload = WORKLOADS[name]()
+    assert workload.varies_data
     vars(workload).update({"may_delete": True, "client_can_delete": True, **attributes})
     ledger = SimpleNamespace(change_count=0, is_unsettled=False)
     interpreter = Interpreter(6, {"generator": Random(seed), "clients": Random(seed)})
