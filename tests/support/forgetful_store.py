@@ -1,0 +1,116 @@
+"""Variants of `ailing_store` that mishandle single keys. The defects are in the clients, which share one process."""
+
+import time
+from functools import partial, partialmethod
+
+import ailing_server
+import ailing_store
+
+LOST_KEY = 57
+"""Above the keys of the first probes, and so in the middle of a preload of 80."""
+LAST_KEY = 70
+CONVERGENCE_S = 20
+_ELSEWHERE = -1
+
+
+class Store(ailing_store.AilingStore):
+    """Correct, unless a subclass changes `handle`."""
+
+    def client(self, node, nodes):
+        return _Client(self, node)
+
+    def handle(self, node, send, method, *arguments):
+        return send(method, *arguments)
+
+
+class _Client(ailing_store.Client):
+    def __init__(self, store, node):
+        super().__init__(node.address, node.port)
+        self._store = store
+        self._node = node.name
+        for name, method in vars(ailing_store.Client).items():
+            if isinstance(method, partialmethod):
+                setattr(self, name, partial(self.call, name))
+
+    def call(self, *request):
+        return self._store.handle(self._node, super().call, *request)
+
+
+class LosesKey(Store):
+    """The first update of `LOST_KEY` is acknowledged, but stored under another key."""
+
+    has_struck = False
+
+    def handle(self, node, send, method, *arguments):
+        if self.has_struck or LOST_KEY not in ailing_server.list_keys(method, arguments):
+            return send(method, *arguments)
+        self.has_struck = True
+        if method == "transact":
+            return arguments[0]
+        return send(method, _ELSEWHERE, *arguments[1:])
+
+
+class Full(Store):
+    def handle(self, node, send, method, key, *arguments):
+        if method == "write" and key > LAST_KEY:
+            raise ailing_server.RefusedError("the quota is used up")
+        return send(method, key, *arguments)
+
+
+class Eventual(Store):
+    promised_consistency = "eventual"
+    convergence_s = CONVERGENCE_S
+
+
+class Diverges(Eventual):
+    """At n2, the first write of a register wins, for `stale_s` after the last."""
+
+    stale_s = float("inf")
+
+    def __init__(self, **keywords):
+        super().__init__(**keywords)
+        self._written_s = {}
+
+    def handle(self, node, send, method, key, *arguments):
+        if method == "write":
+            self._written_s[key] = time.monotonic()
+        elif node == "n2" and self.is_stale(time.monotonic() - self._written_s.get(key, 0)):
+            return next(iter(send("members", key)), None)
+        return send(method, key, *arguments)
+
+    def is_stale(self, age_s):
+        return age_s < self.stale_s
+
+
+class Converges(Diverges):
+    stale_s = 3
+
+
+class DivergesLate(Diverges):
+    """The reads of a round come too early to see it."""
+
+    def is_stale(self, age_s):
+        return age_s > CONVERGENCE_S / 2
+
+
+class LandsLate(Diverges):
+    """All nodes agree on the first write of a register, and much later on the last."""
+
+    stale_s = CONVERGENCE_S / 2
+
+    def handle(self, node, send, method, key, *arguments):
+        return super().handle("n2", send, method, key, *arguments)
+
+
+class FallsSilent(Eventual):
+    """Once clients have paused for the final wait, n2 refuses everything."""
+
+    last_call_s = float("inf")
+    has_paused = False
+
+    def handle(self, node, send, method, *arguments):
+        self.has_paused |= time.monotonic() - self.last_call_s > CONVERGENCE_S / 2
+        self.last_call_s = time.monotonic()
+        if node == "n2" and self.has_paused:
+            raise ailing_server.RefusedError("gone")
+        return send(method, *arguments)
