@@ -260,7 +260,11 @@ def require_unchanged(definition: Definition, plan: Plan) -> None:
 
 def _describe_plan_changes(definition: Definition, plan: Plan, ignored: Collection[str]) -> str:
     """Describe how `plan` differs from the campaign's plan, apart from `ignored` settings. Empty if they are equal."""
-    original, current = (candidate.to_record() for candidate in (definition.load_plan(), plan))
+    # Earlier releases recorded the default time limit even if it was open.
+    original, current = (
+        {**candidate.to_record(), "time_limit_s": candidate.time_limit_s}
+        for candidate in (definition.load_plan(), plan)
+    )
     if legacy.is_legacy_plan(definition.plan) and current["axes"]["workload"] == [legacy.LEGACY_WORKLOAD]:
         current["axes"]["workload"] = original["axes"]["workload"]
     return "; ".join(

@@ -93,7 +93,7 @@ def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> It
     if profiles.MIX not in requested:
         with_episodes = [name for name in requested if name != profiles.LOAD]
         for spec in test.as_requested.nemesis:
-            if spec.named and not any(_applies_to_episodes(spec, name) for name in with_episodes):
+            if spec.named and not any(_applies_to_episodes(spec, name, custom) for name in with_episodes):
                 item = short(format_nemesis([spec]))
                 yield f"--nemesis {item}: only the profile mix injects it; add mix, or omit it"
     if custom is not None:
@@ -103,11 +103,13 @@ def _find_exploration_problems(test: Test, custom: Collection[str] | None) -> It
             yield f"--system {system.name}: exclude_faults: unknown fault {short(name)}; see `splitbrain nemesis`"
 
 
-def _applies_to_episodes(spec: NemesisSpec, profile: str) -> bool:
+def _applies_to_episodes(spec: NemesisSpec, profile: str, custom: Collection[str] | None) -> bool:
     """Return whether the profile injects the fault as named. Episodes choose all but kinds of damage or power loss."""
     is_power_failure = spec.name == DiskFault.name and spec.given.get("kind", POWER_FAILURES[0]) in POWER_FAILURES
     chosen = spec.given.keys() & TRIGGERS if is_power_failure or spec.name == DamageFault.name else spec.given
-    return spec.name in profiles.list_episode_faults(profile) and not chosen and not spec.lasting
+    if custom is None:  # the adapter is not loaded, so any other name may be one of its faults
+        custom = [spec.name] if profile == profiles.ACTIONS else []
+    return spec.name in profiles.list_episode_faults(profile, custom) and not chosen and not spec.lasting
 
 
 def _find_scenario_problems(test: Test, scenario: Scenario, custom: Collection[str] | None) -> Iterator[str]:

@@ -242,8 +242,8 @@ class Session:
 
         has_failed_first_step = played.problem and not played.completed
         match played.steps:
-            case [WaitForUpdate(seconds), *_] if self.test.profile and has_failed_first_step:
-                observations.missing_update = f"no update succeeded within {seconds:g} s without any active fault"
+            case [WaitForUpdate(), *_] if self.test.profile and has_failed_first_step:
+                observations.missing_update = f"an episode could not begin, without any active fault: {played.problem}"
 
     def close_history(self) -> None:
         """Flush and close the history. If that fails, the run counts as aborted."""

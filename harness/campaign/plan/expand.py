@@ -38,6 +38,8 @@ def _build_cell(plan: Plan, values: Mapping[str, Any]) -> Cell:
     }
     if is_exploring(values["nemesis"]):
         options |= dict.fromkeys(plan.open_axes)
+        if plan.has_open_time_limit and env != "sim":
+            options["time_limit"] = None
     if env == "sim" and plan.sim_rate is not None and plan.axes.rate == [OPTIONS["rate"].default]:
         options["rate"] = plan.sim_rate
     return Cell(**{**options, "nodes": None if env in EXISTING_HOST_ENVIRONMENTS else values["nodes"]})

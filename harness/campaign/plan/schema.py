@@ -412,10 +412,18 @@ class Plan(_StrictModel):
         """The axes that the user has left to the profiles of `--nemesis explore`."""
         return {"rate", "concurrency"} - self.axes.model_fields_set if self.explores else set()
 
+    @property
+    def has_open_time_limit(self) -> bool:
+        """Whether the user has left it to the profiles of `--nemesis explore` to exceed the default time limit."""
+        return self.explores and "time_limit_s" not in self.model_fields_set
+
     def to_record(self) -> dict[str, Any]:
-        """Return the plan as a campaign stores it: with all defaults spelled out, except those of the `open_axes`."""
+        """Return the plan as a campaign stores it: with all defaults spelled out, except those that are open."""
         unused = set() if self.budget.until_all_hit else {"until_all_hit"}  # earlier releases do not know it
-        return self.model_dump(mode="json", exclude={"axes": self.open_axes, "budget": unused})
+        record = self.model_dump(mode="json", exclude={"axes": self.open_axes, "budget": unused})
+        if self.has_open_time_limit:
+            del record["time_limit_s"]
+        return record
 
     @property
     def uses_existing_hosts(self) -> bool:
