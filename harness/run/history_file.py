@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
 from pathlib import Path
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import force_setattr, replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.digest import Digest
@@ -69,6 +70,8 @@ class HistoryFile:
         with self._path.open("rb") as file:
             file.seek(self._cached_size)
             new = [*map(_decode, file)]
+            for event in new:  # a copy of the name would be a fifth of an event's memory
+                force_setattr(event, "f", sys.intern(event.f))
             self._cached_events += new
             self._cached_size = file.tell()
         return self._cached_events

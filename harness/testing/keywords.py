@@ -19,6 +19,7 @@ from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.systems import choose_system
 from splitbrain.harness.systems.names import join_compose_files
+from splitbrain.harness.workloads import WORKLOADS
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
 """The defaults that differ from those of `splitbrain run`: a suite has many tests, so each must be fast."""
@@ -82,10 +83,17 @@ def define_case(
 def select_case_revision(test: Test) -> int:
     """Return the revision of a test whose keywords state none. Imports the adapter."""
     revision = select_revision(test)
-    if test.environment != "sim" or test.preload:
+    if test.environment != "sim" or _needs_realistic_data(test):
         return revision
     # A test that an earlier release exported may have only a seed, to which later revisions give another main phase.
     return min(revision, CLOSING_AUDIT)
+
+
+def _needs_realistic_data(test: Test) -> bool:
+    """Return whether the test uses something that no release had before that revision, so that no old seed has it."""
+    is_always_eventual = WORKLOADS.find(test.workload).consistency is not None
+    has_sizes = test.simulates_programs and type(test.system_class.max_value_bytes) is int
+    return bool(test.preload) or is_always_eventual or has_sizes
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:

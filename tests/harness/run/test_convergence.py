@@ -60,6 +60,7 @@ def test_a_round_waits_until_the_replicas_agree():
     assert list_final_reads(run)
 
 
+@pytest.mark.slow
 def test_an_early_agreement_does_not_contradict_the_final_one():
     run_store("LandsLate").assert_valid()
 
@@ -76,6 +77,7 @@ def test_the_last_phase_finds_what_the_only_round_was_too_early_for():
     assert run_store("DivergesLate").results.checks["linearizable"].verdict == "invalid"
 
 
+@pytest.mark.slow
 def test_a_replica_without_final_reads_is_not_known_to_agree():
     assert run_store("FallsSilent").results.checks["recovery"].verdict == "unknown"
 
