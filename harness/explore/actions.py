@@ -43,6 +43,9 @@ class ActionTurns:
         self._turns[action] += 1
         return action
 
+    def is_first_turn(self, action: str) -> bool:
+        return self._turns[action] == 1
+
     def _draw_due_time(self, action: str) -> float:
         cost = 1 if action in self._custom else _BUILT_IN_COST
         return cost * (self._turns[action] + self._random.random())

@@ -49,7 +49,7 @@ _FIRST_POINT_WAIT_S = 3.0
 
 _AFTER_ACTION_S = 2.0
 """How long to wait for a point once an action is done. Its call may only have scheduled the work."""
-_IDLE_SHARE = 1 / 4
+_IDLE_SHARE = 1 / 3
 """How often clients rest during an action that is crashed at a point. Then even common points are the action's own."""
 
 _POSIX = ":model=posix"
@@ -267,8 +267,8 @@ class Episodes(Struct, frozen=True):
             kinds.append(self._depose_leader)
         if "partition" in situation.faults:
             kinds.append(self._restart_in_isolation)
-        if action in situation.custom:  # it is listed twice, since it is far quicker than the others
-            kinds += [self._crash_after_action] * 2
+        if action in situation.custom:
+            kinds.append(self.crash_after_action)
         return tuple(self.random.choice(kinds)(action)) if kinds else None
 
     def _crash_action(self, aim: Aim) -> list[str]:
@@ -282,7 +282,7 @@ class Episodes(Struct, frozen=True):
         victims = self.random.choice(("source", "all"))
         return [*steps, start, str(reach), *self._crash(aim, victims), f"stop {name_fault(aim.action)}"]
 
-    def _crash_after_action(self, action: str) -> list[str]:
+    def crash_after_action(self, action: str) -> list[str]:
         """Kill all nodes once the action is acknowledged. No later update has made its last changes durable."""
         start = f"start {action} on {self._choose_target()}"
         return [self._wait(0.1, 0.3), *self._end_workload(), start, f"stop {action}", "start kill:all", "stop kill"]

@@ -301,7 +301,9 @@ class Sweep(Struct):
         has_missed = activity in self.reachable
         if has_missed:  # an episode has run to its end without a suitable point, so take any
             max_rank = _LAST_RANK
-        max_cost = _Cost(is_deferred=False, amount=max_rank + _REPEAT_COST)
+        # The points of ordinary service come at once, and would keep an action from showing its own.
+        repeat_cost = 0 if profile.startswith(ACTIONS) and not has_missed else _REPEAT_COST
+        max_cost = _Cost(is_deferred=False, amount=max_rank + repeat_cost)
         aim = self._aim(profile, activity, crash, max_cost, max_rank, random)
         return replace(aim, is_guess=has_missed or profile in self.hits)
 

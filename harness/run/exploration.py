@@ -61,7 +61,7 @@ _POLL_S = 0.1
 _MIN_GUESS_S = 1.0
 """The shortest wait for a point that may not exist."""
 
-_UNAIMED_SHARE = 0.4
+_UNAIMED_SHARE = 1 / 3
 """The share of the episodes of `points-actions` that disturb an action without waiting for a point."""
 
 
@@ -156,8 +156,14 @@ class ExploredRounds:
             return None
         # If only `upgrade` is possible and every node has had it, the episode says that it cannot be started.
         self._action = self._turns.choose(self._actions or list_items(self._situation))
-        if self._has_time and self._can_play_again and self.random.random() < _UNAIMED_SHARE:
-            return self._create_episodes(cluster, patience_s).disturb_action(self._action)
+        if not (self._has_time and self._can_play_again):  # this may be the last chance to reach a point
+            return None
+        episodes = self._create_episodes(cluster, patience_s)
+        if self._action in self._situation.custom and self._turns.is_first_turn(self._action):
+            # Nothing disturbs this call, so a fault that never works cannot pass for one that was interrupted.
+            return tuple(episodes.crash_after_action(self._action))
+        if self.random.random() < _UNAIMED_SHARE:
+            return episodes.disturb_action(self._action)
         return None
 
     async def choose_control_script(self, cluster: Cluster) -> Script | None:
