@@ -28,6 +28,8 @@ class DamagedStore(System):
     has_failover = False
     startup_timeout_s = 5
     recovery_timeout_s = 5
+    convergence_s = 1
+    max_value_bytes = 8192
 
     def files(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> dict[str, str]:
         return {f"{PACKAGE.name}/{path.name}": path.read_text() for path in sorted(PACKAGE.glob("*.py"))}
@@ -79,6 +81,12 @@ class Client:
     put = partialmethod(_ask, "put")
     delete = partialmethod(_ask, "delete")
     scan = partialmethod(_ask, "scan")
+
+    def erase(self, key: Key) -> None:
+        self._ask("erase", key)
+
+    def remove(self, key: Key, element: int) -> None:
+        self._ask("remove", key, element)
 
     def watch(self, key: Key, slot: int, after: int | None) -> dict[str, object]:
         """Return the stream's next events. The server has no streams, so the client remembers where each one is."""

@@ -27,12 +27,13 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 
-from damaged_store.defects import DEFECTS, Moment
+from damaged_store.defects import DEFECTS, MANY_KEYS, Moment
 from damaged_store.promises import PROMISES
 from damaged_store.truth import Truth, find_truth, read_records
 from repeated_runs import LONGEST_RUN_S, ROOT, print_table
 
 from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.workloads.auditable import Auditable
 
 COMMON = "--system benchmarks/damaged_store_adapter.py --env sim --nodes 3 --time-limit 3 --interval 1"
 NEMESES = {
@@ -102,6 +103,11 @@ def choose_load(defect: str) -> str:
     if defect == "keys-swapped":
         # Six clients share a key.
         return "--rate 30 --concurrency 12"
+    if defect == "one-of-many-keys-lost":
+        return f"--rate 30 --preload {MANY_KEYS + 1}"
+    if defect in ("deleted-comes-back", "replica-keeps-deleted", "large-value-cut"):
+        # Only a few of the operations are deletes or large writes.
+        return "--rate 100"
     return "--rate 30"
 
 
@@ -114,6 +120,13 @@ def is_applicable(defect: str, workload: str) -> bool:
             return "dequeue" in WORKLOADS[workload].calls
         case "replica-cannot-read-key":
             return PROMISES[workload].has_reads
+        case "deleted-comes-back" | "replica-keeps-deleted":
+            return "write" in WORKLOADS[workload].calls or "members" in WORKLOADS[workload].calls
+        case "large-value-cut" | "replica-never-agrees":
+            return "write" in WORKLOADS[workload].calls
+        case "one-of-many-keys-lost":
+            cls = WORKLOADS[workload]
+            return issubclass(cls, Auditable) and cls.has_independent_keys
     return True
 
 

@@ -65,6 +65,13 @@ class Recorder:
         ("register", WRITES, "replica-cannot-read-key", Truth.DAMAGED),
         ("register", WRITES, "read-only-for-good", Truth.DAMAGED),
         ("register", [*WRITES, ["write", 1, 3]], "keys-swapped", Truth.DAMAGED),
+        ("register", [*WRITES, ["erase", 0]], "deleted-comes-back", Truth.DAMAGED),
+        ("register", [["write", 0, "x" * 5000]], "large-value-cut", Truth.DAMAGED),
+        ("register", [["write", key, 1] for key in range(101)], "one-of-many-keys-lost", Truth.DAMAGED),
+        ("set", [["add", 0, 1], ["remove", 0, 1]], "deleted-comes-back", Truth.DAMAGED),
+        ("eventual-register", WRITES, "lost-tail", Truth.STRUCK),
+        ("eventual-register", WRITES[:1], "lost-tail", Truth.DAMAGED),
+        ("eventual-register", [WRITES[0], ["erase", 0]], "deleted-comes-back", Truth.DAMAGED),
         ("total-queue", DELIVERY, "dequeued-comes-back", Truth.DAMAGED),
         ("at-least-once-queue", DELIVERY, "dequeued-comes-back", Truth.STRUCK),
         ("at-least-once-queue", DELIVERY[:2], "lost-tail", Truth.DAMAGED),
@@ -81,6 +88,14 @@ def test_damage_depends_on_the_promise(workload, requests, defect, truth):
     assert store.judge(workload) is Truth.INTACT
     store.strike(defect)
     assert store.judge(workload) is truth
+
+
+def test_eventual_replicas_may_differ_until_the_next_write():
+    store = Recorder(WRITES)
+    store.strike("replica-never-agrees", "n2")
+    assert store.judge("eventual-register") is Truth.DAMAGED
+    store.update(["write", 0, 3])
+    assert store.judge("eventual-register") is Truth.STRUCK
 
 
 def test_undoing_an_unacknowledged_update_is_no_damage():

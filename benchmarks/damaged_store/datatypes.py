@@ -62,12 +62,20 @@ def cas(state: State, key: Key, old: object, new: object) -> bool:
     return True
 
 
+def erase(state: State, key: Key) -> None:
+    state[key] = None
+
+
 def members(state: State, key: Key) -> list[Any]:
     return state.get(key) or []
 
 
 def add(state: State, key: Key, element: object) -> None:
     state[key] = [*members(state, key), element]
+
+
+def remove(state: State, key: Key, element: object) -> None:
+    state[key] = [other for other in members(state, key) if other != element]
 
 
 def dequeue(state: State, key: Key) -> object:
@@ -185,7 +193,9 @@ _METHODS: dict[str, Callable[..., object]] = {
     "read": read,
     "write": write,
     "cas": cas,
+    "erase": erase,
     "add": add,
+    "remove": remove,
     "members": members,
     "enqueue": add,
     "dequeue": dequeue,

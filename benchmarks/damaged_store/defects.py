@@ -12,6 +12,10 @@ from damaged_store.replica import Change, Damage, Mode, Replica
 HOT_CHANGE_COUNT = 10
 """A key is cold if none of this many newest changes touched it."""
 
+MAX_INTACT_BYTES = 255
+MANY_KEYS = 100
+"""No run has so many keys unless it preloads them."""
+
 
 class Moment(Enum):
     """When a defect strikes."""
@@ -77,6 +81,43 @@ def undo_dequeue(occasion: Occasion) -> Damage | None:
                 element = change.before[key][0]
                 return _overwrite(occasion, {key: [element, *occasion.replica.state[key]]})
     return None
+
+
+def forget_tombstone(occasion: Occasion) -> Damage | None:
+    """Bring back what was deleted last, unless the register has been written again."""
+    state = occasion.replica.state
+    for change in reversed(occasion.replica.changes):
+        match change.entry.request:
+            case ["erase", key] if state[key] is None:
+                return _overwrite(occasion, change.before)
+            case ["remove", key, element]:
+                return _overwrite(occasion, {key: [*state[key], element]})
+    return None
+
+
+def cut_large_value(occasion: Occasion) -> Damage | None:
+    """Keep only as much of one value as a length field of one byte allows."""
+    for key, value in occasion.replica.state.items():
+        if isinstance(value, str) and len(value) > MAX_INTACT_BYTES:
+            return _overwrite(occasion, {key: value[:MAX_INTACT_BYTES]})
+    return None
+
+
+def prefer_older_write(occasion: Occasion) -> Damage | None:
+    """Let the last value but one win in each register, as a replica might that resolves conflicts in its own way."""
+    previous: State = {}
+    for change in occasion.replica.changes:
+        previous.update(change.before)
+    state = occasion.replica.state
+    return _overwrite(occasion, {key: value for key, value in previous.items() if None not in (value, state[key])})
+
+
+def drop_one_of_many_keys(occasion: Occasion) -> Damage | None:
+    """Lose the key at which a full page of the index is split."""
+    keys = list(occasion.replica.state)
+    if len(keys) <= MANY_KEYS:
+        return None
+    return _overwrite(occasion, {keys[MANY_KEYS // 2]: None})
 
 
 def swap_keys(occasion: Occasion) -> Damage | None:
@@ -148,4 +189,9 @@ DEFECTS = {
     "replica-cannot-read-key": Defect(Moment.CATCH_UP, refuse_reads_of_one_key, is_at_one_node=True),
     "replica-drops-cold-key": Defect(Moment.COMPACTION, drop_cold_key, is_at_one_node=True),
     "all-drop-cold-key": Defect(Moment.COMPACTION, drop_cold_key),
+    "deleted-comes-back": Defect(Moment.RECOVERY, forget_tombstone),
+    "replica-keeps-deleted": Defect(Moment.CATCH_UP, forget_tombstone, is_at_one_node=True),
+    "large-value-cut": Defect(Moment.RECOVERY, cut_large_value),
+    "replica-never-agrees": Defect(Moment.CATCH_UP, prefer_older_write, is_at_one_node=True),
+    "one-of-many-keys-lost": Defect(Moment.RECOVERY, drop_one_of_many_keys),
 }

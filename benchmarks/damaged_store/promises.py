@@ -34,6 +34,14 @@ def find_overwritten(deviation: Deviation) -> Sequence[Entry]:
     return deviation.updates[-1:]
 
 
+def find_outvoted(deviation: Deviation) -> Sequence[Entry]:
+    """Return the newest update of an eventually consistent register, unless the actual value may have won instead."""
+    written = [entry.request[2] for entry in deviation.updates if entry.request[0] == "write"]
+    is_erased = deviation.intended.get(deviation.key) is None
+    may_have_won = deviation.actual.get(deviation.key) in written and not (is_erased and len(written) == 1)
+    return [] if may_have_won else find_overwritten(deviation)
+
+
 def find_undelivered(deviation: Deviation) -> Sequence[Entry]:
     """Return the enqueues whose elements are gone. An element that another replica has delivered is not lost."""
     missing = set(members(deviation.intended, deviation.key)) - set(members(deviation.actual, deviation.key))
@@ -79,11 +87,14 @@ class Promise(NamedTuple):
 
     find_harmed: Callable[[Deviation], Sequence[Entry]]
     has_reads: bool = True
+    is_eventual: bool = False
+    """Whether only the state at the end counts, in which the replicas must also agree."""
 
 
 PROMISES = {
     "register": Promise(find_overwritten),
     "cas-register": Promise(find_overwritten),
+    "eventual-register": Promise(find_outvoted, is_eventual=True),
     "set": Promise(find_overwritten),
     "set-full": Promise(find_overwritten),
     # No defect only reorders a queue, so FIFO needs no rule of its own.

@@ -84,11 +84,20 @@ class _Judge:
         replica = Replica(damage.node or PRIMARY)
         for entry in log:
             replica.apply(entry)
-            if self._is_harmed(replica, replica.state):
+            if not self._promise.is_eventual and self._is_harmed(replica, replica.state):
                 return Truth.DAMAGED
             if entry.damage and self._is_service_lost(replica, damage):
                 return Truth.DAMAGED
+        if self._promise.is_eventual and self._ends_wrong(replica, damage):
+            return Truth.DAMAGED
         return Truth.STRUCK
+
+    def _ends_wrong(self, replica: Replica, damage: Damage) -> bool:
+        """Return whether the replica differs from the others in the end, or all have a value that cannot have won."""
+        intact = Replica(PRIMARY, [entry for entry in replica.log if entry.damage is None])
+        if damage.node is not None:
+            return bool(list_differing_keys(intact.state, replica.state))
+        return self._is_harmed(intact, replica.state)
 
     def _is_harmed(self, replica: Replica, actual: State) -> bool:
         """Return whether having `actual` instead of the replica's intended state harms an acknowledged update."""

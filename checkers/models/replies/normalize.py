@@ -74,7 +74,8 @@ def normalize_replies(
         f = "put" if "put" in model.operations else "write"
         history = replace_operations(history, [_as_write(op, f) if op.f in DELETES else op for op in history])
         if ERASE in unknown and f == "write":
-            history = replace_operations(history, [_treat_null_as_absent(op) for op in history])
+            erased = {op.key for op in history if op.f == "write" and op.value is None}
+            history = replace_operations(history, [_treat_null_as_absent(op, op.key in erased) for op in history])
     if not _may_need_normalizing(history.operations, model, drops_true=bool(acknowledged)):
         return history
     normalized = _mark_refusals_failed(list(history.operations), zero_may_refuse)
@@ -110,11 +111,12 @@ def _as_write(delete: Operation, f: str) -> Operation:
     return replace(delete, f=f, value=None, result=None, echoed=False, recorded_as="delete")
 
 
-def _treat_null_as_absent(op: Operation) -> Operation:
+def _treat_null_as_absent(op: Operation, is_key_erased: bool) -> Operation:
     """Return an operation of a history with erases. A write of null is one, and an absent register has no version."""
     if op.f == "write" and op.value is None:
         return replace(op, recorded_as=ERASE, version=None)
-    if op.version is None:
+    # Before the first write, version 0 is right, and the versions engine needs it.
+    if op.version is None or (op.version == 0 and not is_key_erased):
         return op
     may_be_absent = op.result is None if op.f == "read" else op.status == "fail" and op.actual in (None, UNSET)
     return replace(op, version=None) if may_be_absent else op
