@@ -48,6 +48,8 @@ was renamed in 3.6. Only the node's own program can tell, and `--help` does not 
 """
 
 _ADMIN_TIMEOUT_S = 1.0
+_TINY_BATCHES_TIMEOUT_S = 20.0
+"""etcd sleeps for 10 ms after each batch of a compaction."""
 
 T = TypeVar("T")
 
@@ -55,10 +57,15 @@ T = TypeVar("T")
 class Compact(Fault):
     """Discard all revisions but the current one, on every node."""
 
+    # By default, a test's few revisions fit into one batch. Automatic compactions would leave even fewer.
+    stress_settings: ClassVar[Mapping[str, Sequence[str]]] = {"batches": ("tiny",), "compaction": ("never",)}
+
     def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
         try:
             revision = _post(node, "maintenance/status", _Status).header.revision
-            _post(node, "kv/compaction", object, revision=revision, physical=True)
+            timeout_s = _TINY_BATCHES_TIMEOUT_S if self.system.tuning.get("batches") == "tiny" else _ADMIN_TIMEOUT_S
+            with closing(EtcdClient(node, timeout_s=timeout_s)) as client:
+                client.post("kv/compaction", object, revision=revision, physical=True)
         except (OSError, HTTPException) as error:  # the node has no majority, or nothing has changed
             raise SkipFault(error) from error
         return f"up to revision {revision}"

@@ -23,6 +23,7 @@ from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_ti
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
+from splitbrain.harness.systems.faults import AddedAction, SkipFault
 from splitbrain.harness.systems.program import InstalledSystem
 
 _ROLE_QUERY = "SELECT status FROM pg_stat_wal_receiver UNION SELECT 'primary' WHERE NOT pg_is_in_recovery()"
@@ -31,6 +32,7 @@ _ISOLATION_LEVELS = {  # a snapshot of the primary has all that was committed, s
     "repeatable-read": "strong-snapshot-isolation",
     "read-committed": "read-committed",
 }
+_MAINTENANCE_TIMEOUT_S = 5.0
 _CONFLICTS = ("could not serialize access", "deadlock detected")
 
 _START = """
@@ -76,6 +78,29 @@ class PostgresError(Exception):
     """An error response from PostgreSQL, which has rolled the statement back."""
 
 
+class Checkpoint(AddedAction):
+    """Write all dirty pages, and recycle the WAL before them. A standby makes a restartpoint instead."""
+
+    def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        return _maintain(node, "CHECKPOINT")
+
+
+class Vacuum(AddedAction):
+    """Remove dead rows, and truncate the tables. Only the primary can do that, and the standbys replay it."""
+
+    def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        return _maintain(nodes[0], "VACUUM")
+
+
+def _maintain(node: NodeLocation, statement: str) -> str:
+    try:
+        with closing(Session(node, _MAINTENANCE_TIMEOUT_S)) as session:
+            session.query(statement)
+    except (OSError, PostgresError) as error:
+        raise SkipFault(error) from error
+    return f"{statement} on {node.name}"
+
+
 class PostgreSQL(InstalledSystem):
     """The system `postgresql`. The first node is the primary."""
 
@@ -100,6 +125,7 @@ class PostgreSQL(InstalledSystem):
     packages: ClassVar[Sequence[str]] = ("postgresql",)
     has_leader = True
     has_failover = False
+    faults: ClassVar[Sequence[object]] = (Checkpoint, Vacuum)
     definite = (PostgresError, ConnectionRefusedError)
 
     @classmethod

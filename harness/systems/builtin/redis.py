@@ -20,6 +20,7 @@ from splitbrain.harness.nodes.timeouts import SOCKET_TIMEOUT_S, choose_socket_ti
 from splitbrain.harness.systems.base import NodeStatus
 from splitbrain.harness.systems.builtin import values
 from splitbrain.harness.systems.builtin.values import MAX_VALUE_BYTES, decode_stored
+from splitbrain.harness.systems.faults import AddedAction, SkipFault
 from splitbrain.harness.systems.program import InstalledSystem
 
 _SENTINEL = """
@@ -39,6 +40,17 @@ return found
 
 class RedisError(Exception):
     """An error reply from Redis, which has not executed the command."""
+
+
+class RewriteLog(AddedAction):
+    """Have the node replace its append-only file with a compact one, which it does in the background."""
+
+    def start(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> object:
+        try:
+            with closing(RedisConnection(node.address, node.port, choose_socket_timeout_s(self.system))) as connection:
+                return connection.execute("BGREWRITEAOF")
+        except (OSError, RedisError) as error:  # the node is down, or is rewriting already
+            raise SkipFault(error) from error
 
 
 class Redis(InstalledSystem):
@@ -63,6 +75,7 @@ class Redis(InstalledSystem):
     packages: ClassVar[Sequence[str]] = ("redis-server",)
     has_leader = True
     has_failover = False
+    faults: ClassVar[Sequence[object]] = (RewriteLog,)
     election = b" MODE enabled ("  # after MASTER in Redis, and after PRIMARY in Valkey
     definite = (RedisError, ConnectionRefusedError)
 
