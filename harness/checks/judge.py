@@ -33,6 +33,7 @@ from splitbrain.harness.checks.outcome import Check, explain_failure
 from splitbrain.harness.checks.points import find_last_hit, list_point_rows, name_point, name_unsynced_files
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests, list_layers
+from splitbrain.harness.clients.deletes import ERASE, REMOVE
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Downtime, Excuse
 from splitbrain.harness.definition.builder import format_command
@@ -260,8 +261,21 @@ def _run_checks(
         **_check_traces(test, observations),
         **cluster_checks,
         "nemesis": requests.check,
-        "stats": bypass or check_stats(test, _omit_probes(events, observations), observations.blocking),
+        "stats": bypass or check_stats(test, _select_for_stats(events, observations), observations.blocking),
     }
+
+
+def _select_for_stats(events: Sequence[Event], observations: RunObservations) -> Sequence[Event]:
+    """Return the events that must show an answer to each of their kinds of operation.
+
+    A short run has so few deletes that each may meet a fault. So for those, the success of a probe is enough.
+    """
+    own = _omit_probes(events, observations)
+    if observations.successes is None:
+        return own
+    excused = {ERASE, REMOVE} & observations.successes.kinds
+    excused -= {event.f for event in own if event.type == "ok"}
+    return [event for event in own if event.f not in excused] if excused else own
 
 
 def _omit_probes(events: Sequence[Event], observations: RunObservations) -> Sequence[Event]:

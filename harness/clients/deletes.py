@@ -13,6 +13,8 @@ from typing import Final, Protocol, runtime_checkable
 
 ERASE: Final = "erase"
 REMOVE: Final = "remove"
+DELETE_OPERATIONS: Final = frozenset({ERASE, REMOVE, "delete", "dequeue"})
+"""The operations of all built-in workloads that take data away."""
 
 _PARAMETER_COUNTS = {ERASE: 1, REMOVE: 2}
 _COMPANIONS = {ERASE: ("read", "write", "cas"), REMOVE: ("add", "members")}

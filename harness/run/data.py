@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from splitbrain.harness.checks.exercised import DELETES, SIZES
-from splitbrain.harness.clients.deletes import ERASE, REMOVE
+from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.clients.padding import Padding
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT, REALISTIC_DATA
 from splitbrain.harness.definition.test import Test
@@ -15,7 +15,6 @@ from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.deletion import Deleting
 from splitbrain.harness.workloads.register import Register
 
-_DELETE_KINDS = frozenset({ERASE, REMOVE, "delete"})
 _REVISION_ADVICE = "use --nemesis explore, since other seeds of the simulated Raft keep their old histories"
 
 
@@ -49,7 +48,7 @@ def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> d
     """Return advice on what the run's data lacked, by topic. These `kinds` of operation have succeeded."""
     workload = create_workload(test, system)
     omissions = {}
-    if _DELETE_KINDS.isdisjoint(kinds):
+    if DELETE_OPERATIONS.isdisjoint(kinds):
         omissions[DELETES] = _advise_on_deletes(test, system, workload)
     if get_padding(workload) is None:
         omissions[SIZES] = _advise_on_sizes(test, workload)

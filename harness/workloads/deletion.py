@@ -34,6 +34,10 @@ from splitbrain.harness.workloads.pace import Pace
 _SHARE = 1 / 4
 """The share of all operations that go to items. Most of them are reads."""
 
+_EARLY_SHARE = 2 / 3
+_EARLY_OPERATIONS = 15
+"""At first the share is higher, so that even a slow run has deleted something before its first fault."""
+
 _MAX_ACTIVE_ITEMS = 4
 """An item may wait for a node that is cut off. Others go on meanwhile."""
 
@@ -128,6 +132,7 @@ class WithDeletes:
         self._plan_item = plan_item
         self._busy_key: Key = pace.first_key
 
+        self._turns = 0
         self._created = 0
         self._ready: list[_Item] = []
         self._pending: dict[Process, _Item] = {}
@@ -162,7 +167,9 @@ class WithDeletes:
     def _is_turn_of_items(self, context: Context) -> bool:
         if not (self._workload.has_deletes and context.free):
             return False
-        return self._created < _EARLY_ITEMS or context.random.random() < _SHARE
+        self._turns += 1
+        share = _EARLY_SHARE if self._turns <= _EARLY_OPERATIONS else _SHARE
+        return self._created < _EARLY_ITEMS or context.random.random() < share
 
     def _follow_ledger(self) -> None:
         """After a crash or the like, read again before the next update, and delete something from before it."""

@@ -6,7 +6,7 @@ import socket
 import sys
 from pathlib import Path
 
-from splitbrain import System
+from splitbrain import Definite, System
 
 
 class OldClient:
@@ -45,6 +45,20 @@ class CarelessClient(Client):
         self.ask("read", key)
 
 
+class UnluckyClient(Client):
+    """Deletes only what it has written and read with its last two requests, as a probe does."""
+
+    requests = ()
+
+    def ask(self, *request):
+        name, key = request[:2]
+        is_probe = self.requests[-2:] == (("write", key), ("read", key))
+        self.requests += ((name, key),)
+        if name == "erase" and not is_probe:
+            raise Definite("bad luck")
+        return super().ask(*request)
+
+
 class Store(System):
     workloads = ("register", "cas-register", "set", "set-full")
     settings = {"bug": ("none", "revives", "cuts", "forgets", "keeps-own")}  # noqa: RUF012
@@ -81,6 +95,10 @@ class OptedOut(Store):
 
 class Careless(Store):
     client_class = CarelessClient
+
+
+class Unlucky(Store):
+    client_class = UnluckyClient
 
 
 def serve_requests():

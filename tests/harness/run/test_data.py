@@ -82,6 +82,13 @@ def test_a_client_that_forwards_every_name_keeps_its_history(run_store):
     assert run.results.digest == run_store("register", "revives", "Old", revision=RETIRED_KEYS).results.digest
 
 
+@pytest.mark.integration
+def test_it_is_enough_that_the_deletes_of_probes_succeed(run_store):
+    run = run_store("register", adapter="Unlucky")
+    assert run.verdict == "valid", run.reason
+    assert [event for event in run.events if event.f == "erase" and event.type == "fail"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [{"adapter": "OptedOut"}, {"revision": RETIRED_KEYS}])
 def test_nothing_is_deleted_if_the_adapter_opts_out_or_the_run_is_old(run_store, options):
