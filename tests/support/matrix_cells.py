@@ -22,6 +22,7 @@ from support.matrix_faults import VICTIM, Maintenance, Poison
 NODES = ("n1", "n2", "n3")
 COMPOSE = "compose"
 """In place of an environment: a Compose project with a helper that only scrapes metrics."""
+PRELOADED = "preloaded"
 JOB = "enable-replication"
 
 # -- defects
@@ -156,6 +157,7 @@ class Setting:
     env: str = "sim"
     client: str = "python"
     engine: str | None = None
+    keys: str = "few"
 
     def __str__(self):
         changed = [getattr(self, field.name) for field in fields(self) if getattr(self, field.name) != field.default]
@@ -225,6 +227,9 @@ def _list_settings():
     settings = [Setting(), *_list_fault_settings(), *_list_profile_settings()]
     settings.append(Setting(env=COMPOSE, client="process"))
     settings.append(Setting(engine="dask"))
+    settings.append(Setting(keys=PRELOADED))
+    with_faults = {setting.workload for setting in settings}
+    settings += [Setting(workload=workload) for workload in WORKLOADS if workload not in with_faults]
     covered = {setting.env for setting in settings}
     return settings + [Setting(env=env) for env in ENVIRONMENTS if env not in covered]
 

@@ -22,7 +22,7 @@ def perform(method, arguments):
 
 
 elsewhere = FileStore(sys.argv[1], has_registers=True) if sys.argv[1:] else None
-say(type="ready", operations=["read", "write"])
+say(type="ready", operations=["read", "write", "erase"])
 for request in map(json.loads, sys.stdin):
     try:
         say(id=request["id"], type="ok", value=perform(request["f"], request["args"]))

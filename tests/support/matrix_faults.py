@@ -10,6 +10,8 @@ VICTIM = "n2"
 SHARED_VARIABLE = "MATRIX_SHARED"
 """The environment variable with the `shared` directory of `matrix_server.Node`."""
 
+MAX_VALUE_BYTES = 5000
+
 SERVER_FILES = ("matrix_server.py", "matrix_store.py", "ailing_server.py")
 
 

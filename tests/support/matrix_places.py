@@ -16,7 +16,7 @@ from splitbrain.harness.environments.sim.programs.environment import ProgramEnvi
 from splitbrain.harness.vm import tools
 from support import SUPPORT, compose, sshd
 from support.matrix_cells import BYPASS, COMPOSE, FAILED_JOB, JOB, NODES
-from support.matrix_faults import SERVER_FILES, VICTIM
+from support.matrix_faults import MAX_VALUE_BYTES, SERVER_FILES, VICTIM
 
 PORT = 7000
 
@@ -103,7 +103,9 @@ def _write_scraped_project(cell, directory):
     services["metrics"] = {"image": image, "command": ["python3", "-c", _SCRAPER], "restart": "always"}
     script = f"echo truth {JOB} struck 0; exit 1" if cell.defect is FAILED_JOB else "true"
     services[JOB] = {"image": image, "command": ["sh", "-c", script], "depends_on": [VICTIM]}
-    return compose.write_project(directory, services, {"nodes": NODES, "port": PORT})
+    return compose.write_project(
+        directory, services, {"nodes": NODES, "port": PORT, "max_value_bytes": MAX_VALUE_BYTES}
+    )
 
 
 def _start_containers(cell, directory, stack):

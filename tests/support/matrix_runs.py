@@ -20,6 +20,7 @@ from support.matrix_cells import (
     COMPOSE,
     LATE_CRASH,
     NODES,
+    PRELOADED,
     Trigger,
     find_type,
     is_provider,
@@ -253,6 +254,8 @@ def play(cell, directory, adapter=None):
         arguments += prepare_client(cell, directory)
         arguments += _describe_system(cell, adapter)
         arguments += ["--workload", setting.workload, "--rate", _choose_rate(cell)]
+        if setting.keys == PRELOADED:
+            arguments += ["--preload", 60]
         arguments += ["--recovery-timeout", _choose_recovery_timeout_s(cell), "--store", directory / "store", "--json"]
         print("splitbrain", *arguments)
         summary = _execute(setting, arguments, directory)

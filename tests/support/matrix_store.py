@@ -16,6 +16,16 @@ def is_update(method, arguments):
 
 
 class Operations(ailing_server.Operations):
+    def erase(self, key):
+        self.write(key, None)
+
+    def remove(self, key, element):
+        self.append(f"removed from {key}", element)
+
+    def members(self, key):
+        removed = super().members(f"removed from {key}")
+        return [value for value in super().members(key) if value not in removed]
+
     def enqueue(self, key, value):
         self.append(key, value)
 

@@ -6,7 +6,7 @@ from functools import cached_property, partialmethod
 from pathlib import Path
 
 from ailing_server import Connection, RefusedError
-from matrix_faults import SERVER_FILES, SHARED_VARIABLE, VICTIM, Maintenance, Poison
+from matrix_faults import MAX_VALUE_BYTES, SERVER_FILES, SHARED_VARIABLE, VICTIM, Maintenance, Poison
 from matrix_store import MemoryStore
 
 from splitbrain import System
@@ -29,6 +29,12 @@ class Client:
 
     def call(self, *request):
         return self._connection.call(*request)
+
+    def erase(self, key):
+        self.call("erase", key)
+
+    def remove(self, key, element):
+        self.call("remove", key, element)
 
     def watch(self, key, slot, after):
         if after is not None:
@@ -62,6 +68,7 @@ class Elsewhere(MemoryStore):
 class Matrix(System):
     workloads = tuple(WORKLOADS)
     settings = SETTINGS
+    max_value_bytes = MAX_VALUE_BYTES
     definite = (RefusedError,)
     faults = (Maintenance, Poison)
     tolerated_faults = ("wipe",)

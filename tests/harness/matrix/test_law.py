@@ -141,6 +141,7 @@ AXES = {
     "workload": WORKLOADS,
     "env": [*ENVIRONMENTS, COMPOSE],
     "client": ["python", "process"],
+    "keys": ["few", cells.PRELOADED],
     "engine": [None, "dask"],
 }
 
