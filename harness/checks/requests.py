@@ -209,7 +209,11 @@ class Requests:
     def _describe_profile(self, name: str) -> Request:
         """Return what shows that the seed's profile was tested, or why it was not."""
         skipped = self.skipped.get(f"{PROFILE} {name}", "")
-        if name in profiles.POINT_PROFILES:
+        if name == profiles.ACTIONS and not (skipped or self._observations.hits) and self._has_disturbed_action():
+            # An episode that needs no point has ended the run before any other could reach one.
+            count = len(self._counted)
+            unit = "faults with evidence"
+        elif name in profiles.POINT_PROFILES:
             count = self._observations.hits
             unit = "crashes at points"
             skipped = skipped or "no episode reached a point"
@@ -224,6 +228,11 @@ class Requests:
         if not count:
             return Request(PROFILE, name, skipped=skipped)
         return Request(PROFILE, name, count=1, evidence=f"{count} {unit}")
+
+    def _has_disturbed_action(self) -> bool:
+        """Return whether the run had both an operator's action and another fault."""
+        names = {fault.name for fault in self._counted}
+        return len(names) > 1 and not names.isdisjoint(find_situation(self._test).actions)
 
     def _list_layers(self) -> Iterator[Request]:
         observations = self._observations

@@ -6,6 +6,8 @@ import msgspec
 import pytest
 
 from splitbrain import simulate
+from splitbrain.harness.campaign.plan.expand import expand_cells
+from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.definition.builder import define, format_command
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import POINT_PROFILES, PROFILES
@@ -16,6 +18,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
+from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support.local_commands import run_command
 
@@ -261,3 +264,32 @@ def test_an_export_does_not_import_the_adapter_that_a_record_names(tmp_path):
     (tmp_path / "evil.py").write_text("open('imported', 'w')")
     done = run_command(tmp_path, "export", "artefact.json", "--pytest", "test_it.py")
     assert (done.returncode, (tmp_path / "imported").exists()) == (254, False)
+
+
+def test_nested_gets_its_episodes_on_real_nodes_unless_the_time_is_limited():
+    def count_episodes(**keywords):
+        return define_case(seed=1, **{"env": "local", "nemesis": "explore:nested", **keywords}).explore.nested_episodes
+
+    assert count_episodes() == 15
+    assert count_episodes(time_limit=30) == count_episodes(env="sim") == count_episodes(revision=4) == 0
+    assert count_episodes(time_limit=30, nemesis="explore:nested:nested-episodes=4") == 4
+
+
+@pytest.mark.parametrize(("settings", "is_limited"), [({}, False), ({"time_limit_s": 30}, True)])
+def test_a_plan_limits_the_time_only_if_its_author_has(settings, is_limited):
+    plan = load_plan(None, {"axes": {"env": "local", "nemesis": "explore"}, "seeds": {"count": 1}, **settings})
+    (cell,) = expand_cells(load_plan(None, plan.to_record()))
+    assert ("time_limit" in cell.to_options(True)) == is_limited
+
+
+def test_the_command_of_nested_keeps_its_episodes_although_it_states_a_time_limit():
+    test = explore(nemesis="explore:nested")
+    cell, seed = parse_run_command(format_command(test))
+    options = cell.to_options(True)
+    assert define(Options(**options), seed, given=options) == test
+
+
+@pytest.mark.parametrize("words", ["nested-episodes", "nested-episodes=0", "power:nested-episodes=3"])
+def test_a_number_of_episodes_that_cannot_apply_is_refused(words):
+    with pytest.raises(UsageError, match="nested-episodes"):
+        explore(nemesis=f"explore:{words}")

@@ -19,7 +19,7 @@ FAULTS = ("partition", "pause", "kill", "restart", "disk")
 
 @pytest.mark.integration
 @given(
-    profile=st.sampled_from(sorted(profiles.PROFILES.keys() - {"load", "mix"})),
+    profile=st.sampled_from(sorted(profiles.PROFILES.keys() - {"load", "mix", profiles.ACTIONS})),
     nodes=st.integers(1, 7),
     has_leader=st.booleans(),
     has_failover=st.booleans(),
