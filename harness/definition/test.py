@@ -56,9 +56,9 @@ MAX_SEED = (1 << 63) - 1
 _BASE_DISK_MEGABYTES = 64
 _DISK_BYTES_PER_OPERATION = 64
 """The disk space reserved on each node per operation. The measured use is 14 bytes, reads included."""
-_DISK_BYTES_PER_PADDED_OPERATION = 2048
-"""The same if values may be padded, to about a kilobyte on average."""
-_DISK_BYTES_PER_PRELOADED_KEY = 8192
+_DISK_BYTES_PER_PADDED_OPERATION = 256
+"""The same if values may be padded. Only some operations write, about 450 bytes on average."""
+_DISK_BYTES_PER_PRELOADED_KEY = 2048
 """Enough for a padded value in the log and in several snapshots."""
 
 MAX_DRAWN_KEYS = 50_000

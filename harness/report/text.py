@@ -265,6 +265,8 @@ def _render_counts(results: Results) -> list[str]:
         *_render_rounds(results.rounds or ()),
         *(f"skipped        {', '.join(names)}: {reason}" for (_, reason), names in skipped.items()),
     ]
+    if results.preloaded is not msgspec.UNSET:
+        lines.append(f"preloaded      {results.preloaded} keys")
     if results.leader_changes is not None:
         lines.append(f"elections won  {results.leader_changes}")
     lines += format_lines([*describe_excuses(results.excuses), *coverage])

@@ -7,11 +7,11 @@ late, or a stale replica that no read has reached yet, cannot contradict anythin
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Set
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import Event, History, Key
+from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.base import Node
@@ -34,27 +34,26 @@ class Convergence:
         self._clients = clients
         self._reads = reads
 
-    async def wait_until_passing(self, has_exit: Callable[[], Awaitable[bool]]) -> bool:
-        """Read the keys on which replicas differ until their answers would pass. Return False if they do not."""
+    async def wait_for_agreement(self, has_exit: Callable[[], Awaitable[bool]]) -> None:
+        """Read the keys on which replicas differ until they no longer do, or only as the workload allows."""
         clients = self._clients
         began_s = clients.now_s()
         deadline_s = began_s + self._reads.limit_s
-        while not self._would_pass():
-            disputed = self._reads.list_disputed_keys()
-            if not disputed or clients.now_s() >= deadline_s or await has_exit():
-                return False
+        while disputed := self._reads.list_disputed_keys():
+            if self.would_pass(set(disputed)) or clients.now_s() >= deadline_s or await has_exit():
+                return
             await clients.back_off(began_s)
             await self._reads.read_again(disputed, deadline_s)
-        return True
 
-    def _would_pass(self) -> bool:
-        """Return whether the round would be valid if each node repeated its last answers in final reads."""
+    def would_pass(self, keys: Set[Key]) -> bool:
+        """Return whether these keys would be valid if each node repeated its last answers in final reads."""
         session = self._session
-        events = session.list_audited_events()
+        events = [event for event in session.list_audited_events() if event.key in keys or event.process == NEMESIS]
+        answers = [(key, value) for _, key, value in self._reads.list_answers() if key in keys]
         time_ns = session.environment.now_ns()
-        process = 1 + max(event.process for event in events if isinstance(event.process, int))
+        process = 1 + max((event.process for event in events if isinstance(event.process, int)), default=0)
         index = len(session.recorder)
-        for _, key, value in self._reads.list_answers():
+        for key, value in answers:
             invocation = Event(index=index, time=time_ns, type="invoke", process=process, f=FINAL_READ, key=key)
             events += [invocation, replace(invocation, index=index + 1, type="ok", value=value)]
             index += 2

@@ -217,10 +217,11 @@ class FinalReads:
         session = self._session
         assert auditor.reads is not None, "a workload with final reads has reads"
         convergence = Convergence(session, self._clients, auditor.reads)
-        is_decisive = session.is_last_phase or self._has_failed or self._observations.lag is not None
-        if not is_decisive and await convergence.wait_until_passing(auditor.has_exit):
-            self._observations.replica_difference = None
-            return
+        if not self._has_failed and self._observations.lag is None:
+            await convergence.wait_for_agreement(auditor.has_exit)
+            self._observations.replica_difference = auditor.reads.describe_difference()
+            if not session.is_last_phase and convergence.would_pass(set(self._operations.list_keys())):
+                return
         if not self._has_failed and await auditor.has_exit():
             return  # the audit begins again, and replicas need not converge while one is down
 

@@ -212,6 +212,8 @@ class BugReport:
         steps = events[max(0, first_evidence - _EARLIER_EVENTS) :]
         legend = " `*` marks the evidence." if evidence_indexes else ""
         yield "## Steps"
+        if self._test.preload and not self._test.tests_first_start:
+            yield f"First, clients write {self._test.preload} keys, once each."
         yield f"Clients work throughout.{legend} `{_TIMELINE}` has all events and log lines."
         yield self._block(map(str, steps))
 

@@ -130,6 +130,12 @@ def test_an_impossible_preload_is_refused(options):
         define_case(**SMALL | options)
 
 
+@needs_programs
+@pytest.mark.slow
+def test_preloaded_directories_do_not_count_as_writes_that_streams_have_missed():
+    run_store("Store", "watch", preload=300).assert_valid()
+
+
 # -- explore
 
 
