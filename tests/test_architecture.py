@@ -278,7 +278,7 @@ def list_public_members(cls: type) -> set[str]:
 def test_the_shared_classes_grow_only_by_decision():
     """Before you raise a count, consider a function, or a small protocol that only some classes implement."""
     counts = {cls: len(list_public_members(cls)) for cls in (System, Environment, Fault)}
-    assert counts == {System: 78, Environment: 79, Fault: 40}
+    assert counts == {System: 80, Environment: 79, Fault: 43}
 
 
 def test_shrinking_knows_nothing_of_the_command_line():
@@ -413,6 +413,7 @@ def test_a_run_prints_only_progress_without_storing_it():
         *("run/launch.py:run_here", "vm/host.py:run", "vm/host.py:_execute", "compose/environment.py:_announce"),
         *("environments/docker/environment.py:_create_with_published_ports", "environments/ssh/login.py:new_client"),
         # Progress.
+        *("run/preload.py:run", "run/preload.py:_report_progress", "run/final_phase.py:read_all_keys"),
         *("run/launch.py:_run_again", "environments/real/tasks.py:report_progress"),
         *("compose/environment.py:continue_startup", "compose/environment.py:restart_exited"),
         *("environments/docker/base_image.py:_bootstrap", "environments/docker/node_image.py:ensure_node_image"),

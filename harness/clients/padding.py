@@ -30,7 +30,7 @@ _MAX_COMMON_BYTES = 1 << 16
 _MAX_HEADER_BYTES = 128
 """A record fills its page when its value is smaller by the size of some headers, which is not known."""
 
-_PREFIX = re.compile(r"v([0-9]{1,19})x")
+_PREFIX = r"v([0-9]{1,19})x"
 _QUOTED_LENGTH = 12
 
 
@@ -75,7 +75,7 @@ class Padding:
             return None
         if isinstance(stored, bytes):
             stored = stored.decode("latin-1")
-        prefix = _PREFIX.match(stored) if isinstance(stored, str) else None
+        prefix = re.match(_PREFIX, stored) if isinstance(stored, str) else None
         if prefix and stored == self._build_string(int(prefix[1])):
             return int(prefix[1])
 

@@ -235,7 +235,8 @@ def test_the_workload_in_the_guide_works(tmp_path):
 
 
 def test_a_system_serves_every_workload_whose_calls_its_clients_have():
-    for served, others in (("set", {"set", "set-full"}), ("cas-register", {"cas-register", "register"})):
+    registers = {"cas-register", "register", "eventual-register"}
+    for served, others in (("set", {"set", "set-full"}), ("cas-register", registers)):
         assert {name for name, workload in WORKLOADS.items() if is_served(workload, [served])} == others
 
 
