@@ -458,7 +458,20 @@ class _SetAnomalies(KeyAnomalies):
             self._anomaly_by_element.get, as_elements(blocked.result)
         ):
             return AnomalyName.UNEXPECTED_VALUE
-        return AnomalyName.DUPLICATE if find_duplicate(blocked.result) else None
+        if find_duplicate(blocked.result):
+            return AnomalyName.DUPLICATE
+        return AnomalyName.STALE_READ if self._find_removed_meanwhile(blocked) else None
+
+    def _find_removed_meanwhile(self, read: Operation) -> set[Hashable]:
+        """Return the elements that a read lacks, which were added before it and not yet removed when it began.
+
+        A slow read of a stale replica seems to follow their removes, and so contradicts only several elements together.
+        """
+        ops = self.original.ops
+        added = {op.value for op in ops if op.f == "add" and op.return_rank < read.call_rank}
+        removes = (op for op in ops if op.f == "remove" and op.call_rank < read.return_rank)
+        overlapping = {op.value for op in removes if op.return_rank > read.call_rank}
+        return (added & overlapping) - as_elements(read.result)
 
     def remove(self, violation: Violation, remainder: Remainder) -> Remainder:
         """Drop all elements with this anomaly from the operations and the initial set.
@@ -471,7 +484,8 @@ class _SetAnomalies(KeyAnomalies):
         ignored = {element for element, name in self._anomaly_by_element.items() if name is violation.anomaly}
         misses = self._missed_removes.values()
         ignored.update(miss.value for miss in misses if self._name_missed_remove(miss) is violation.anomaly)
-        ignored.update(violation.judge.projected_to)
+        if violation.anomaly is AnomalyName.STALE_READ:
+            ignored.update(violation.judge.projected_to or self._find_removed_meanwhile(violation.blocked))
 
         def without_ignored(read: Operation) -> Operation:
             if violation.anomaly is AnomalyName.DUPLICATE or isinstance(read.result, frozenset):

@@ -110,8 +110,11 @@ def _list_misses(
 
 def _stays(last_hit: Operation, queries: Sequence[Operation], fault_times: Sequence[float]) -> bool:
     """Return whether the value is there in the end: for one process, after the last fault that any query follows."""
-    if any(op.process == last_hit.process and op.call_rank > last_hit.call_rank for op in queries):
+    later = [op.process for op in queries if op.call_rank > last_hit.call_rank]
+    if last_hit.process in later:
         return False
+    if not fault_times:  # then the end is the last series of queries, in which each process has one
+        return len(set(later)) == len(later)
     return bisect_right(fault_times, return_time(last_hit)) >= bisect_right(fault_times, call_time(queries[-1]))
 
 

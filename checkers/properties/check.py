@@ -46,6 +46,7 @@ _CHECKERS = {
     "eventual-register": _Checker(
         eventual_register.find_violations,
         "the final reads of each key agree on the outcome of one of its updates; earlier reads could be stale",
+        finds_all=True,
     ),
     "eventual-counter": _Checker(
         eventual.find_counter_violations,

@@ -79,7 +79,7 @@ class Replicated(NamedTuple):
 def check_final_reads(
     history: History, model: Model, find_contradictions: Callable[[Replicated], Iterator[Contradiction]]
 ) -> Iterator[Finding | Caveat]:
-    """Yield the first contradiction of each key, or why the key is undecided, and then what was not checked."""
+    """Yield the contradictions of each key, or why the key is undecided, and then what was not checked."""
     if not history:
         return
 
@@ -106,7 +106,8 @@ def check_final_reads(
         checked += len(final)
         last_series = _select_last_series(history, final, late, crashed)
         subject = Replicated(history, model, updates, reads, final, last_series, clock_fault_rank)
-        contradiction = next(find_contradictions(subject), None)
+        contradictions = find_contradictions(subject)
+        contradiction = next(contradictions, None)
         if contradiction is None:
             continue
         read = contradiction.blocked
@@ -115,6 +116,8 @@ def check_final_reads(
             yield Undecided(key, f"[{read}] is wrong if it is a final read, but a later read is not; {UNMARKED_ADVICE}")
         else:
             yield contradiction
+            if marked:
+                yield from contradictions
 
     if (skipped := marked - checked) > 0:
         verb, pronoun = ("was", "it") if skipped == 1 else ("were", "they")

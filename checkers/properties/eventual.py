@@ -5,7 +5,7 @@ Only final reads are checked; `convergence` says which they are.
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, islice
 from math import gcd
 
 from splitbrain.checkers.budget import BudgetExceededError, check_deadline, interruptible
@@ -36,7 +36,7 @@ def find_counter_violations(history: History, model: Model) -> Iterator[Finding 
 
 
 def _find_set_contradictions(subject: Replicated) -> Iterator[Contradiction]:
-    yield from filter(None, map(_make_set_check(subject), subject.final))
+    yield from islice(filter(None, map(_make_set_check(subject), subject.final)), 1)
 
     updates_by_element = defaultdict[Hashable, list[Operation]](list)
     for op in interruptible(subject.updates):
@@ -86,7 +86,7 @@ def _check_removed_element(
 
 
 def _find_counter_contradictions(subject: Replicated) -> Iterator[Contradiction]:
-    return filter(None, map(_make_counter_check(subject), subject.final))
+    return islice(filter(None, map(_make_counter_check(subject), subject.final)), 1)
 
 
 def _make_set_check(subject: Replicated) -> _CheckRead:

@@ -1,6 +1,6 @@
 """Eventually consistent registers. Of several updates that may have taken effect, any may win, whatever their order."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import format_value
@@ -14,20 +14,28 @@ from splitbrain.checkers.properties.findings import Caveat, Contradiction, Findi
 
 
 def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
-    """Yield the first damaged value, or else a finding for each register whose final reads may be wrong."""
+    """Yield each damaged value, and the findings about the final reads of the other registers."""
     require_cas_pairs(history)
     survey = ReplySurvey(history, model)
+    damaged_keys = set()
     for op in history:
         if not is_update(op) and (damage := survey.find_damage(value_after(op))) is not None:
             sentence = f"process {op.process} found that {damage}: a damaged value"
             yield Contradiction(op.key, AnomalyName.DAMAGED_VALUE, sentence, op)
-            return
+            damaged_keys.add(op.key)
+    if damaged_keys:
+        history = history.part([index for index, op in enumerate(history) if op.key not in damaged_keys])
     yield from check_final_reads(history, model, _find_contradictions)
 
 
 def _find_contradictions(subject: Replicated) -> Iterator[Contradiction]:
-    """Yield the final reads that are wrong by themselves, and then one that differs from another."""
+    """Yield the final reads that are wrong by themselves, or else one that differs from another."""
     updates = [op for op in subject.updates if is_update(op)]
+    wrong = list(_find_wrong_reads(subject, updates))
+    yield from wrong or _find_divergence(subject, updates)
+
+
+def _find_wrong_reads(subject: Replicated, updates: Sequence[Operation]) -> Iterator[Contradiction]:
     values = set(map(value_after, updates))
     acknowledged = [op for op in updates if op.status == "ok"]
     writes = [op for op in updates if not is_delete(op)]
@@ -48,6 +56,8 @@ def _find_contradictions(subject: Replicated) -> Iterator[Contradiction]:
             sentence = f"{finding}, although {describe_operation(acknowledged[-1])}: a lost write"
             yield Contradiction(read.key, AnomalyName.LOST_WRITE, sentence, read, acknowledged[-1:])
 
+
+def _find_divergence(subject: Replicated, updates: Sequence[Operation]) -> Iterator[Contradiction]:
     indeterminate = {value_after(op) for op in updates if op.status == "info"}
     if dissent := subject.find_dissent(value_after, indeterminate):
         read, other = dissent

@@ -112,6 +112,12 @@ def test_the_anomalies_of_sets(results, rules):
     assert list_rules(check(in_turn(*updates, *map(read, results)), "set")) == rules
 
 
+def test_a_slow_stale_read_may_overlap_a_remove():
+    updates = in_turn({"f": "add", "value": 1}, {"f": "add", "value": 2}, {"f": "remove", "value": 1})
+    slow = Operation(process=1, f="read", result=[], call_time=0.7, return_time=9)
+    assert list_rules(check([*updates, slow], "set")) == ["stale read"]
+
+
 @pytest.mark.parametrize("consistency", ["linearizable", "eventual"])
 @pytest.mark.parametrize("reply", [read(DAMAGED), {"f": "cas", "value": [1, 2], "status": "fail", "actual": DAMAGED}])
 def test_the_message_quotes_the_damage(reply, consistency):
@@ -135,6 +141,7 @@ def test_a_map_that_was_written_is_no_damage():
         ([write(2, status="info", process=9), *final(1, 1), *final(1, 2)], ["diverged replicas"]),
         ([write(2, status="fail"), *final(2, 2)], ["unexpected value"]),
         (final(None, 1), ["lost write"]),
+        ([read(DAMAGED, key="other"), *final(None, 2)], ["damaged value", "lost write", "unexpected value"]),
         ([read(1), ERASE, *final(1, None)], ["resurrected value"]),
         ([read(1, process=1), ERASE, *final(1, 1)], []),
     ],
