@@ -67,6 +67,8 @@ def find_violations(history: History, model: Model) -> Iterator[Finding | Caveat
         elif _is_written_but_never_read(directory):
             yield Undecided(key, "no scan or watch succeeded, so a lost write would go undetected")
 
+        if has_watches and _is_only_stored(directory):
+            continue
         write_count += len(log.revisions) + order.unseen_count
         unseen_count += order.unseen_count
         covered_count += _count_watched_writes(log) if has_watches else _count_scanned_writes(directory)
@@ -104,6 +106,11 @@ def _is_written_but_never_read(directory: Directory) -> bool:
     if directory.streams or directory.scans:
         return False
     return any(write.end != NEVER for write in directory.writes)
+
+
+def _is_only_stored(directory: Directory) -> bool:
+    """Return whether the key was written once and scanned, but never watched. Many such keys only fill the store."""
+    return len(directory.writes) == 1 and bool(directory.scans) and not directory.streams
 
 
 def _count_watched_writes(log: Log) -> int:
