@@ -14,6 +14,6 @@ assert results["preloaded"] == 20
 assert json.loads(Path(results["run"], "test.json").read_text())["preload"] == 20
 cli("replay", results["run"])
 
-Path("plan.toml").write_text('preload = 20\ntime_limit_s = 1\nseeds = [1]\n[axes]\nnodes = [3]\nnemesis = ["none"]\n')
+Path("plan.toml").write_text('preload = 20\ntime_limit_s = 1\n[seeds]\ncount = 1\n[axes]\nnodes = [3]\nnemesis = ["none"]\n')
 cli("campaign", "plan.toml", "--store", "planned")
 assert {json.loads(path.read_text())["preloaded"] for path in Path("planned").rglob("results.json")} == {20}
