@@ -70,7 +70,7 @@ def test_a_test_without_operations_proves_nothing():
     [
         ({"client": 6}, "from 0 to 5"),
         ({"time_ns": -1}, "time_ns -1"),
-        ({"f": "close"}, "no close; choose from cas, read, write"),
+        ({"f": "close"}, "no close; choose from cas, erase, read, write"),
         ({"f": "cas"}, "cas with key 0 and value 1"),
         ({"key": "0"}, "apart"),
         ({"value": 1 << 70}, "invalid value"),
