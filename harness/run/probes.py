@@ -11,6 +11,7 @@ from itertools import count
 from msgspec import Struct
 
 from splitbrain.checkers.history import Event
+from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.coverage import describe_last_error
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE, AuditProblem
 from splitbrain.harness.cluster.ledger import RECOVERY
@@ -22,6 +23,7 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
 from splitbrain.harness.workloads.auditable import Auditable, NoSuccess
 from splitbrain.harness.workloads.base import HasStreamReads
+from splitbrain.harness.workloads.deletion import Deleting
 from splitbrain.harness.workloads.pace import find_first_value
 
 _SURVEY_LIMIT_S = 1.0
@@ -75,6 +77,7 @@ class Probes:
         self._clients = clients
         self._nodes = nodes
         self._stream_reads = workload.stream_reads if isinstance(workload, HasStreamReads) else ()
+        self._delete_kind = workload.delete_kind if isinstance(workload, Deleting) and workload.may_delete else None
         self._keys = session.generate_unused_keys()
         self._first_index = len(session.recorder)
         self._reads_since_index = self._first_index
@@ -240,9 +243,12 @@ class Probes:
         async def probe_node(node: Node) -> None:
             key = self._create_key()
             for kind in reversed(plan[node]):  # the preparation of a later kind may do for an earlier one
-                if node in self._session.successes.list_nodes(kind, first_index) or self._clients.now_s() >= deadline_s:
-                    continue
                 is_read = kind == self._workload.read_kind
+                is_done = node in self._session.successes.list_nodes(kind, first_index)
+                if is_read and self._delete_kind in plan[node]:
+                    is_done = False  # that probe has read only its own key
+                if is_done or self._clients.now_s() >= deadline_s:
+                    continue
                 try:
                     await self._probe(kind, node, read_key if is_read else key, prepares_itself)
                 except NoSuccess:
@@ -258,6 +264,8 @@ class Probes:
         """
         clients = self._clients
         test = self._session.test
+        if kind == self._delete_kind and test.consistency == EVENTUAL:
+            prepares_itself = True  # a node need delete only what it has seen
 
         def choose_thread(operation: Template) -> int:
             own_kind = self._workload.find_kind(operation)

@@ -4,6 +4,7 @@ import json
 import os
 import socket
 import sys
+import time
 from pathlib import Path
 
 from splitbrain import Definite, System
@@ -59,6 +60,18 @@ class UnluckyClient(Client):
         return super().ask(*request)
 
 
+class HalfBlindClient(Client):
+    """Cannot read the oldest key after a second."""
+
+    began_s = None
+
+    def read(self, key):
+        HalfBlindClient.began_s = HalfBlindClient.began_s or time.monotonic()
+        if key == 0 and time.monotonic() > HalfBlindClient.began_s + 1:
+            raise Definite("bad block")
+        return self.ask("read", key)
+
+
 class Store(System):
     workloads = ("register", "cas-register", "set", "set-full")
     settings = {"bug": ("none", "revives", "cuts", "forgets", "keeps-own")}  # noqa: RUF012
@@ -99,6 +112,11 @@ class Careless(Store):
 
 class Unlucky(Store):
     client_class = UnluckyClient
+
+
+class HalfBlind(Eventual):
+    def client(self, node, nodes):
+        return (HalfBlindClient if node == nodes[-1] else Client)(node.address, node.port)
 
 
 def serve_requests():

@@ -107,6 +107,13 @@ def test_the_last_writer_may_win(run_store, workload, nemesis):
 
 
 @pytest.mark.slow
+def test_the_probes_of_deletes_do_not_make_replicas_look_like_shards(run_store):
+    scenario = ["start pause on n1", "stop pause", "wait 1s"]
+    run = run_store("eventual-register", adapter="HalfBlind", nodes=3, rate=10, scenario=scenario)
+    assert run.results.checks["recovery"].verdict == "invalid", run.reason
+
+
+@pytest.mark.slow
 def test_replicas_must_agree(run_store):
     run = run_store("eventual-register", "keeps-own", nemesis="partition", **REPLICATED)
     assert find_rule(run) == AnomalyName.DIVERGED_REPLICAS
