@@ -13,14 +13,14 @@ from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
-from splitbrain.checkers.history import NEVER, History, Operation
+from splitbrain.checkers.history import NEMESIS, NEVER, History, Operation
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided
 
 UNMARKED_ADVICE = f"record final reads as {FINAL_READ}, or let every process end with one"
-CLOCK = "clock"
-"""An operation of the nemesis is a clock fault if its name contains this word, as `start-clock` does."""
+_CLOCK_WORDS = ("clock", "skew", "bump", "strobe", NEMESIS)
+"""An operation of the nemesis may be a clock fault if its name contains one of these. The last stands for no name."""
 
 
 class Replicated(NamedTuple):
@@ -85,7 +85,7 @@ def check_final_reads(
 
     marked = sum(op.recorded_as == FINAL_READ for op in history)
     checked = 0
-    clock_fault_rank = next((fault.rank for fault in history.faults if CLOCK in fault.name), NEVER)
+    clock_fault_rank = next((fault.rank for fault in history.faults if _may_change_clocks(fault.name)), NEVER)
     # A process that crashed never came to its final read.
     crashed = {process for process, op in {op.process: op for op in history}.items() if op.status == "info"}
     for part in history.by_key():
@@ -125,6 +125,10 @@ def check_final_reads(
         yield Caveat(f"{skipped} of {marked} marked final reads {verb} not checked, since {cause}")
     if any(is_delete(op) and op.status == "ok" and op.return_rank > clock_fault_rank for op in history):
         yield Caveat("deletes after a clock fault did not have to win")
+
+
+def _may_change_clocks(fault: str) -> bool:
+    return any(word in fault for word in _CLOCK_WORDS)
 
 
 def is_delete(op: Operation) -> bool:
