@@ -137,7 +137,7 @@ def _draw_stress(test: Test, profile: str) -> str | None:
         return test.tuning
     drawn = dict(system.draw_tuning(random, test.concurrency))
     if profile == profiles.ACTIONS:
-        drawn |= draw_fault_stress(system, list_actions(test), random)
+        drawn |= draw_fault_stress(system, find_situation(test).actions, random)
     settings = merge_settings(test, drawn)
     if settings == test.settings():
         return test.tuning
@@ -209,14 +209,6 @@ def _list_unsupported_actions(system: type[System]) -> list[str]:
     if system.upgrade_image is None and system.upgrade_command is System.upgrade_command:
         lacking.add(UpgradeFault.capability)
     return [name for name in profiles.ACTION_FAULTS if FAULTS[name].capability in lacking]
-
-
-def list_actions(test: Test) -> list[str]:
-    """Return the operators' actions that the test asks for, as far as its adapter has them. Imports the adapter."""
-    actions = find_situation(test).actions
-    if test.explore:
-        return actions
-    return [name for name in actions if any(spec.name == name for spec in test.nemesis)]
 
 
 def list_unexplored(test: Test) -> dict[str, str]:

@@ -11,6 +11,7 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.clients.base import ANSWERS, Client
+from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.context import Thread
@@ -32,9 +33,6 @@ from splitbrain.harness.systems.faults import list_custom_faults
 
 _RANDOM_STREAMS = ("generator", "clients", NEMESIS)
 """The names of a test's random streams. Each is seeded separately, so draws from one do not affect the others."""
-
-_DELETES = ("erase", "remove", "delete", "dequeue")
-"""The operations for which the step `end workload after a delete` waits."""
 
 
 class Actors(msgspec.Struct):
@@ -142,13 +140,12 @@ def create_player(
         find_fault=lambda spec: source.find_fault(spec, faults),
         updates=Updates(
             watch_any=partial(watch_updates, session.recorder, session.workload.is_update),
-            watch_deletes=partial(watch_updates, session.recorder, lambda event: event.f in _DELETES),
+            watch_deletes=partial(watch_updates, session.recorder, lambda event: event.f in DELETE_OPERATIONS),
         ),
         random=source.random,
         is_cancelled=session.has_ended_early,
         recovery_s=session.test.recovery_limit_s,
-        # The seed of a simulation must keep its history.
-        notices_exits=session.test.has_revision(REALISTIC_DATA) or not session.environment.is_simulated,
+        notices_exits=session.test.has_revision(REALISTIC_DATA),
     )
 
 

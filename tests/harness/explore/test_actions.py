@@ -9,7 +9,7 @@ from splitbrain import Fault, simulate
 from splitbrain.harness.definition.builder import define, node_names
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import ACTIONS, PROFILES, Situation
-from splitbrain.harness.definition.variation import list_actions
+from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.explore.actions import ActionTurns, list_items
 from splitbrain.harness.explore.episodes import Episodes
@@ -39,7 +39,7 @@ def define_test(system="etcd", nemesis="explore", seed=1, revision=None, nodes=3
 )
 def test_the_profile_has_the_actions_of_the_adapter_that_are_not_excluded(system, excluded, expected):
     test = define_test(system, f"explore:{ACTIONS}{excluded}")
-    assert set(list_actions(test)) == set(expected.split())
+    assert set(find_situation(test).actions) == set(expected.split())
     others = {"partition", "pause", "kill", "restart", "disk"}
     assert {spec.name for spec in test.nemesis} - others == set(expected.split())
 
@@ -53,8 +53,8 @@ def test_what_the_profile_cannot_do_is_refused(more):
 def test_an_earlier_revision_keeps_its_profiles_and_faults():
     earlier = [name for name in PROFILES if name != ACTIONS]
     assert [define_test(seed=seed, revision=4).profile for seed in range(1, 13)] == [*earlier, earlier[0]]
-    assert list_actions(define_test("redis", "all", revision=4)) == []
-    assert list_actions(define_test("redis", "all")) == ["rewrite-log"]
+    assert find_situation(define_test("redis", "all", revision=4)).actions == []
+    assert find_situation(define_test("redis", "all")).actions == ["rewrite-log"]
 
 
 @pytest.mark.parametrize(
