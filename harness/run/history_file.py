@@ -35,6 +35,7 @@ class HistoryFile:
         self._count = 0
         self._cached_events: list[Event] = []
         self._cached_size = 0
+        self._integers: dict[int, int] = {}
 
     def __len__(self) -> int:
         return self._count
@@ -69,12 +70,20 @@ class HistoryFile:
         """Return the events in the file, decoding only those that were appended since the last call."""
         with self._path.open("rb") as file:
             file.seek(self._cached_size)
-            new = [*map(_decode, file)]
-            for event in new:  # a copy of the name would be a fifth of an event's memory
-                force_setattr(event, "f", sys.intern(event.f))
+            new = [*map(self._decode_compactly, file)]
             self._cached_events += new
             self._cached_size = file.tell()
         return self._cached_events
+
+    def _decode_compactly(self, line: bytes) -> Event:
+        """Return an event that shares its name, key and value with others. Copies would be a third of its memory."""
+        event = _decode(line)
+        force_setattr(event, "f", sys.intern(event.f))
+        if type(event.key) is int:
+            force_setattr(event, "key", self._integers.setdefault(event.key, event.key))
+        if type(event.value) is int:
+            force_setattr(event, "value", self._integers.setdefault(event.value, event.value))
+        return event
 
     def close(self) -> None:
         """Write what is left, and close the file. Raises `EnvironmentFailure` if the end of the history is lost."""
