@@ -235,7 +235,7 @@ def _add_observations(results: Results, observations: RunObservations) -> Result
         programs=observations.programs,
         images=observations.images or UNSET,
         audit=observations.audit or UNSET,
-        preloaded=UNSET if observations.preload is None else len(observations.preload.keys),
+        preloaded=UNSET if observations.preloaded is None else len(observations.preloaded.keys),
         rounds=observations.rounds or UNSET,
         points=UNSET if observations.points is None else list_point_rows(observations.points, results.faults),
         ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
@@ -295,8 +295,8 @@ def _omit_spans(events: Sequence[Event], spans: Sequence[range]) -> Sequence[Eve
 
 
 def _list_faults(events: Sequence[Event], observations: RunObservations) -> Sequence[FaultRow]:
-    if observations.preload is not None:  # its answers say nothing about clients around the first fault
-        events = _omit_spans(events, [observations.preload.span])
+    if observations.preloaded is not None:  # its answers say nothing about clients around the first fault
+        events = _omit_spans(events, [observations.preloaded.span])
     if observations.is_first_start:  # no client can be answered before there is a cluster
         return [msgspec.structs.replace(row, unanswered=False) for row in fault_rows(events)]
     return fault_rows(events)
@@ -374,7 +374,7 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
 
 def _describe_unread(observations: RunObservations) -> str | None:
     """Return what the last final phase had to read, but did not."""
-    preload = observations.preload
+    preload = observations.preloaded
     if preload is not None and preload.read_count < len(preload.keys):
         return f"only {preload.read_count} of {len(preload.keys)} preloaded keys were read at the end"
     if observations.without_final_reads:

@@ -66,7 +66,7 @@ class RunObservations(msgspec.Struct):
     - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
     - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
     - `successes`: where each kind of operation has succeeded; None without audits.
-    - `probe_spans`: the indexes of the events of probes and of the `preload`.
+    - `probe_spans`: the indexes of the events of probes and of the preload.
     - `without_final_reads`: the replicas that had to show that they have converged, but stopped answering.
     - `untoured_keys`, `untoured_nodes`: the keys for which `run.tour` had no time, and the nodes that it had to skip.
     - `audit`: what the last final phase looked at. `lag` and `replica_difference` are what it saw of the replicas.
@@ -107,7 +107,7 @@ class RunObservations(msgspec.Struct):
     final_end_ns: int = 0
     successes: SuccessTable | None = None
     probe_spans: list[range] = []
-    preload: Preload | None = None
+    preloaded: Preload | None = None
     without_final_reads: Sequence[Node] = ()
     untoured_keys: set[Key] = set()
     untoured_nodes: set[str] = set()

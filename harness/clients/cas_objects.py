@@ -42,6 +42,8 @@ async def execute_with_cas(call: Call, operation: str, *arguments: object) -> ob
         if new_value == value:
             return result
         outcome = await call("cas", key, value, new_value)
+        if isinstance(outcome, Versioned) and outcome.value is False:
+            outcome = False
         if outcome is True or isinstance(outcome, Versioned):
             return result
         if outcome is not False and not isinstance(outcome, Mismatch):

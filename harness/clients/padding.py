@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from hashlib import shake_128
 from itertools import count
 from os.path import commonprefix
 from random import Random
 
 from splitbrain.checkers.damaged_values import mark_damaged
-from splitbrain.harness.clients.base import Client, Mismatch, Versioned
+from splitbrain.harness.clients.base import Client, Definite, Indefinite, Mismatch, Versioned
 from splitbrain.harness.clients.deletes import ask_for_deletes
 from splitbrain.harness.safety.escape import short
 
@@ -29,6 +29,10 @@ _MAX_COMMON_BYTES = 1 << 16
 """Larger boundaries are drawn less often, or a few values would take most of the time."""
 _MAX_HEADER_BYTES = 128
 """A record fills its page when its value is smaller by the size of some headers, which is not known."""
+
+_MIN_REFUSALS = 3
+_MAX_CHANCE = 1e-4
+"""How unlikely it must be that the largest updates have all failed by chance."""
 
 _PREFIX = r"v([0-9]{1,19})x"
 _QUOTED_LENGTH = 12
@@ -44,6 +48,9 @@ class Padding:
         self._weights = [min(1.0, _MAX_COMMON_BYTES / boundary) ** 0.5 for boundary in self._boundaries]
         self._sent = defaultdict[object, list[object]](list)
         """The values that each key may hold."""
+        self._stored_count = 0
+        self._max_stored_bytes = 0
+        self._failed_sizes: list[int] = []
 
     def choose_size(self, value: int) -> int:
         """Return the length of the value's string, unless its prefix is longer."""
@@ -68,6 +75,27 @@ class Padding:
 
     def note_sent(self, key: object, value: object) -> None:
         self._sent[key].append(value)
+
+    def note_outcome(self, stored: object, has_succeeded: bool) -> None:
+        """Note whether the system has taken an update with this result of `pad`."""
+        size = len(str(stored))
+        if has_succeeded:
+            self._stored_count += 1
+            self._max_stored_bytes = max(self._max_stored_bytes, size)
+        else:
+            self._failed_sizes.append(size)
+
+    def describe_refused_sizes(self) -> str | None:
+        """Return a warning if all updates above some size have failed, and faults are unlikely to be the reason."""
+        larger = sum(size > self._max_stored_bytes for size in self._failed_sizes)
+        smaller = len(self._failed_sizes) - larger
+        failure_rate = (smaller + 1) / (smaller + self._stored_count + 1)
+        if larger < _MIN_REFUSALS or failure_rate**larger > _MAX_CHANCE:
+            return None
+        problem = (
+            f"all {larger} updates of more than {self._max_stored_bytes} bytes failed, so such values are untested"
+        )
+        return f"{problem}; run `splitbrain try`, and lower `max_value_bytes` if the system cannot store them"
 
     def unpad(self, key: object, stored: object) -> object:
         """Return what the history records for a reply: the value whose string it is, or else how it is damaged."""
@@ -136,8 +164,9 @@ class PaddedClient:
         padding = self._padding
         key, *values = arguments
         if values:
-            padding.note_sent(key, values[-1])
-        result = await self._client.call(operation, key, *map(padding.pad, values))
+            result = await self._update(operation, key, values)
+        else:
+            result = await self._client.call(operation, key)
         if isinstance(result, Mismatch):
             return Mismatch(padding.unpad(key, result.actual), result.version)
         if operation != "read":
@@ -145,6 +174,20 @@ class PaddedClient:
         if isinstance(result, Versioned):
             return Versioned(padding.unpad(key, result.value), result.version)
         return padding.unpad(key, result)
+
+    async def _update(self, operation: str, key: object, values: Sequence[object]) -> object:
+        """Call `write` or `cas`. The last of the values is the new one."""
+        padding = self._padding
+        padding.note_sent(key, values[-1])
+        strings = [padding.pad(value) for value in values]
+        try:
+            result = await self._client.call(operation, key, *strings)
+        except (Definite, Indefinite):
+            padding.note_outcome(strings[-1], has_succeeded=False)
+            raise
+        if result is not False and not isinstance(result, Mismatch):
+            padding.note_outcome(strings[-1], has_succeeded=True)
+        return result
 
     def close(self) -> None:
         self._client.close()

@@ -50,7 +50,11 @@ def _list_omissions(results: Results, test: Test, system: System, observations: 
     omissions = list_data_omissions(test, system, kinds)
     # A graceful stop is left out: every system has one, so it would keep anyone from getting this advice.
     actions = {MembershipFault.name, TransferFault.name, UpgradeFault.name, *list_custom_faults(system)}
-    if not any(row.proved and row.fault in actions for row in results.faults):
+    if any(row.proved and row.fault in actions for row in results.faults):
+        return omissions
+    if skipped := [name for name in list_custom_faults(system) if any(spec.name == name for spec in test.nemesis)]:
+        omissions[ACTIONS] = f"run with --nemesis {skipped[0]} to see why that fault did not happen"
+    else:
         omissions[ACTIONS] = (
             "use --nemesis explore:points-actions on real nodes, with an adapter that has its own `faults`, "
             "`add_member` and `remove_member`, `transfer` or `upgrade_command`"

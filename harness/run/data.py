@@ -36,12 +36,18 @@ def get_padding(workload: Workload) -> Padding | None:
     return workload.stored_padding if isinstance(workload, Register) else None
 
 
-def describe_unused_deletes(test: Test, system: System, workload: Workload) -> str | None:
-    """Return a warning if only the default revision of the pytest marker and `simulate` has prevented deletes."""
+def list_data_warnings(test: Test, system: System, workload: Workload) -> dict[str, str]:
+    """Return what the adapter offers, but the workload of a cluster could not test, by topic."""
+    warnings = {}
     could_delete = isinstance(workload, Deleting) and workload.client_can_delete and system.can_delete
-    if not (could_delete and test.revision_number == CLOSING_AUDIT and test.simulates_programs):
-        return None
-    return f"the client can delete, but revision {CLOSING_AUDIT} has no deletes; set revision={REALISTIC_DATA}"
+    if could_delete and test.revision_number == CLOSING_AUDIT and test.simulates_programs:
+        # That is the default of the pytest marker and of `simulate`, so the user has not chosen it.
+        problem = f"the client can delete, but revision {CLOSING_AUDIT} has no deletes"
+        warnings[DELETES] = f"{problem}; set revision={REALISTIC_DATA}"
+    padding = get_padding(workload)
+    if padding is not None and (refusals := padding.describe_refused_sizes()):
+        warnings[SIZES] = refusals
+    return warnings
 
 
 def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> dict[str, str]:

@@ -220,8 +220,8 @@ class FinalPhase:
 
     async def read_all_keys(self) -> None:
         """Run the last final phase, on the keys of the preload and of all rounds."""
-        if self._observations.preload is not None:
-            self._environment.say(f"reading all {len(self._observations.preload.keys)} preloaded keys")
+        if self._observations.preloaded is not None:
+            self._environment.say(f"reading all {len(self._observations.preloaded.keys)} preloaded keys")
         self._session.switch_to_all_keys()
         await self.read()
 

@@ -146,7 +146,7 @@ class FinalReads:
 
     def _record_summary(self, healed_index: int) -> None:
         events = self._recorder.peek(healed_index)
-        preload = self._observations.preload
+        preload = self._observations.preloaded
         audited = self._session.audited_workload
         if preload is not None and audited is not None:
             read = {key for event in events for key in list_read_keys(audited, event)}

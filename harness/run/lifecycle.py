@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 
 from splitbrain.harness.checks.doubts import is_untested
-from splitbrain.harness.checks.exercised import DELETES
 from splitbrain.harness.checks.exit_policy import find_unexplained_exits
 from splitbrain.harness.checks.judge import SYSTEM_CHECKS
 from splitbrain.harness.checks.logs import measure_logs
@@ -21,7 +20,7 @@ from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.process import require_known_role
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.crash_evidence import keep_crashes
-from splitbrain.harness.run.data import describe_unused_deletes
+from splitbrain.harness.run.data import list_data_warnings
 from splitbrain.harness.run.driver import Worker
 from splitbrain.harness.run.first_start import FirstStartCrash
 from splitbrain.harness.run.session import Session
@@ -90,8 +89,8 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
     if environment.points is not None:
         observations.points = await environment.points.count(session.test.nodes)
     observations.unused = await environment.find_unused()
-    if unused_deletes := describe_unused_deletes(session.test, session.system, session.workload):
-        environment.warnings.add(DELETES, unused_deletes)
+    for topic, warning in list_data_warnings(session.test, session.system, session.workload).items():
+        environment.warnings.add(topic, warning)
 
     cluster.ledger.doubt_run(await environment.describe_stray_data(), untested=[NEMESIS_CHECK])
     cluster.ledger.doubt_run(await cluster.find_unrecorded(), checks=[RECOVERY], untested=[NEMESIS_CHECK])

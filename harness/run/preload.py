@@ -64,7 +64,7 @@ async def preload_keys(session: Session, actors: Actors) -> None:
     preloaded = PreloadedKeys(workload, events, Random(f"{test.seed}/preload"))
     written = len(writer.acknowledged)
     session.preloaded = preloaded
-    session.observations.preload = Preload(preloaded.span, writer.acknowledged)
+    session.observations.preloaded = Preload(preloaded.span, writer.acknowledged)
     workload.preloaded_keys = frozenset(workload.keys(events))
     session.skip_used_keys()
     if test.fail_fast:

@@ -115,7 +115,8 @@ async def check_cas(fixture: Fixture) -> str:
             raise StepFailed(f"`cas` returned {short_repr(answer)}; {hint}")
         outcome = f"`cas` from {old} to {new} returned {short_repr(answer)}"
         before = {1: "was never written", 2: "was 1", 3: "was 2"}[new]
-        if (answer is True or isinstance(answer, Versioned)) != should_succeed:
+        has_succeeded = answer is True or (isinstance(answer, Versioned) and answer.value is not False)
+        if has_succeeded != should_succeed:
             raise StepFailed(f"{outcome} although the key {before}")
         if (actual := without_version(await fixture.call(node, "read", key))) != expected:
             raise StepFailed(f"{outcome} while the key {before}, and then `read` returned {short_repr(actual)}")

@@ -76,7 +76,9 @@ async def _require_method(fixture: Fixture, method: str, parameters: str) -> Non
     elif fixture.system.client_process_pool is not None:
         raise NotApplicable(f"to test deletes, list `{method}` in the client's `ready`")
     else:
-        raise NotApplicable(f"to test deletes, define `{method}(self, {parameters})` in the client's class")
+        raise NotApplicable(
+            f"to test deletes, the client's class needs `{method}` with just the parameters ({parameters})"
+        )
 
 
 async def _delete(fixture: Fixture, method: str, *arguments: object) -> None:

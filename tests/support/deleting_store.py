@@ -7,7 +7,7 @@ import sys
 import time
 from pathlib import Path
 
-from splitbrain import Definite, System
+from splitbrain import Definite, System, Versioned
 
 
 class OldClient:
@@ -72,6 +72,18 @@ class HalfBlindClient(Client):
         return self.ask("read", key)
 
 
+class ModestClient(Client):
+    """Refuses large values. It also wraps the outcome of a cas, even False, in `Versioned`."""
+
+    def ask(self, *request):
+        if len(str(request[-1])) > 50:
+            raise Definite("too large")
+        return super().ask(*request)
+
+    def cas(self, key, old, new):
+        return Versioned(self.ask("cas", key, old, new), None)
+
+
 class Store(System):
     workloads = ("register", "cas-register", "set", "set-full")
     settings = {"bug": ("none", "revives", "cuts", "forgets", "keeps-own")}  # noqa: RUF012
@@ -117,6 +129,10 @@ class Unlucky(Store):
 class HalfBlind(Eventual):
     def client(self, node, nodes):
         return (HalfBlindClient if node == nodes[-1] else Client)(node.address, node.port)
+
+
+class Modest(Store):
+    client_class = ModestClient
 
 
 def serve_requests():

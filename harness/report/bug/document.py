@@ -12,6 +12,7 @@ import msgspec
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.disk_layer.operations import DURABLE
+from splitbrain.harness.checks.exercised import SIZES
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.failures.signature import signature_of
@@ -214,6 +215,9 @@ class BugReport:
         yield "## Steps"
         if self._test.preload and not self._test.tests_first_start:
             yield f"First, clients write {self._test.preload} keys, once each."
+        omissions = self._results.omissions
+        if omissions is not None and SIZES not in omissions:
+            yield "The values are strings of many sizes. Below, 17003 stands for the one that begins with `v17003x`."
         yield f"Clients work throughout.{legend} `{_TIMELINE}` has all events and log lines."
         yield self._block(map(str, steps))
 

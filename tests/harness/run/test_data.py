@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.harness.cli import call
-from splitbrain.harness.definition.revisions import REALISTIC_DATA, RETIRED_KEYS
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT, REALISTIC_DATA, RETIRED_KEYS
 from splitbrain.harness.environments.sim.programs import support
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
@@ -51,6 +51,7 @@ def test_a_correct_store_passes_with_deletes(run_store, workload):
     run = run_store(workload)
     assert run.verdict == "valid", run.reason
     assert len(list_deletes(run)) > 3
+    assert "sizes" not in run.results.warnings
     assert "deletes" not in run.results.omissions
     assert not [event for event in run.events if event.process != "nemesis" and isinstance(event.value, str)]
 
@@ -87,6 +88,18 @@ def test_it_is_enough_that_the_deletes_of_probes_succeed(run_store):
     run = run_store("register", adapter="Unlucky")
     assert run.verdict == "valid", run.reason
     assert [event for event in run.events if event.f == "erase" and event.type == "fail"]
+
+
+@pytest.mark.integration
+def test_a_run_warns_if_no_large_value_is_accepted(run_store):
+    run = run_store("cas-register", adapter="Modest")
+    assert run.verdict == "valid", run.reason
+    assert "sizes" in run.results.warnings
+
+
+@pytest.mark.slow
+def test_a_simulation_warns_if_its_default_revision_has_no_deletes(run_store):
+    assert "deletes" in run_store("register", revision=CLOSING_AUDIT).results.warnings
 
 
 @pytest.mark.slow
