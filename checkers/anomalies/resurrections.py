@@ -68,8 +68,8 @@ def find_missed_removes(
     hits = defaultdict[Hashable, list[Operation]](list)
     for op in interruptible(queries):
         if op.result:
-            found = as_elements(op.result) if op.f == "read" else {op.value}
-            for element in removes.keys() & found:
+            present = as_elements(op.result) if op.f == "read" else {op.value}
+            for element in removes.keys() & present:
                 hits[element].append(op)
     for element, deletes in interruptible(removes.items()):
         if delete := _find_final_delete(adds[element], deletes, hits[element], is_initial=element in initial):

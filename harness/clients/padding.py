@@ -111,7 +111,7 @@ class Padding:
         for value, sent in candidates:
             if sent == stored:
                 return value
-        if not candidates:  # nothing can have been damaged, and the check explains a value that nobody wrote
+        if not candidates:  # nothing can have been damaged, and the check explains a value that no client wrote
             return short(stored) if isinstance(stored, str) else stored
         if not isinstance(stored, str):
             return mark_damaged(f"{short(repr(stored), 60)} came back in place of a string")
@@ -134,13 +134,13 @@ def _count_equal_start(first: str, second: str) -> int:
 
 def _describe_difference(sent: str, stored: str) -> str:
     offset = _count_equal_start(sent, stored)
-    found = ascii(stored[offset : offset + _QUOTED_LENGTH])
+    actual = ascii(stored[offset : offset + _QUOTED_LENGTH])
     if offset == len(stored):
         return f"is cut off after {offset} of its {len(sent)} bytes"
     if offset == len(sent):
-        return f"goes on after its {len(sent)} bytes with {found}, and has {len(stored)}"
+        return f"continues after its {len(sent)} bytes with {actual}, and has {len(stored)}"
     expected = ascii(sent[offset : offset + _QUOTED_LENGTH])
-    difference = f"has {found} instead of {expected} at offset {offset} of its {len(sent)} bytes"
+    difference = f"has {actual} instead of {expected} at offset {offset} of its {len(sent)} bytes"
     if len(stored) != len(sent):
         return f"{difference}, and has {len(stored)} bytes"
     last_offset = len(sent) - 1 - _count_equal_start(sent[::-1], stored[::-1])

@@ -14,7 +14,7 @@ class LostNodes:
     """Watches the nodes for which one wait hopes. Without `failover_s`, it never gives up, as in early revisions."""
 
     def __init__(self, cluster: Cluster, nodes: Sequence[Node], failover_s: float | None) -> None:
-        """`failover_s` is how long the remaining nodes get to do without those that are lost."""
+        """`failover_s` is how long the remaining nodes get to take over from those that are lost."""
         self._cluster = cluster
         self._nodes = nodes
         self._failover_s = failover_s

@@ -39,14 +39,14 @@ _EARLY_OPERATIONS = 15
 """At first the share is higher, so that even a slow run has deleted something before its first fault."""
 
 _MAX_ACTIVE_ITEMS = 4
-"""An item may wait for a node that is cut off. Others go on meanwhile."""
+"""An item may wait for a node that is cut off. Others continue meanwhile."""
 
 _EARLY_ITEMS = 2
 """So many items are written and set aside at once, because the first fault of an episode follows its first update."""
 
 _SET_ASIDE_SHARE = 1 / 2
 _RESUMED_SHARE = 1 / 4
-"""How often the next item is an old one. Fewer are resumed than set aside, so they get older as the run goes on."""
+"""How often the next item is an old one. Fewer are resumed than set aside, so they get older during the run."""
 
 PlanItem = Callable[[Key, Random], Sequence[Template]]
 """Returns the updates of a new item, given a key on which the workload's own operations compete."""
@@ -109,7 +109,7 @@ class _Item(Struct, eq=False):
     acknowledged: int = 0
     """How many of the updates are done."""
     owner: Process | None = None
-    """The only process that may go on with the item, if there is one."""
+    """The only process that may work on the item, if there is one."""
     asked_nodes: set[int] = set()
     is_confirmed: bool = False
     """Whether one of the `asked_nodes` has shown the last update."""

@@ -39,7 +39,7 @@ def adapt_to_erases(model: Model, operations: Sequence[Operation]) -> Model:
     if model.single_value or model.reads_change_state:
         return adapted
 
-    # The versions count updates. After an erase, a read may be the first to show where the count went on.
+    # The versions count updates. After an erase, a read may be the first to show where the count resumed.
     adapted = replace(adapted, versioned=False, reads_change_state=True, normalizer=None, with_gaps=None)
     if not model.datatype:  # a user has altered the model
         return adapted

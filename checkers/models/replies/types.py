@@ -78,7 +78,7 @@ class ReplySurvey:
         return name in self._written_types
 
     def find_damage(self, value: object) -> str | None:
-        """Return how a returned value is damaged, or None. If maps are written, no map is taken for such a mark."""
+        """Return how a returned value is damaged, or None. If maps are written, no map counts as such a mark."""
         damage = describe_damage(value)
         return None if damage is None or self.is_written(MAP) else damage
 

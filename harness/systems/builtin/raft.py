@@ -327,7 +327,7 @@ class RaftClient(Client):
         return Versioned(new, reply.version) if reply.ok else Mismatch(reply.value, reply.version)
 
     async def erase(self, key: object) -> None:
-        """Write null, which is what an absent register holds. The version goes on counting."""
+        """Write null, which is what an absent register holds. The version does not restart."""
         await self.write(key, None)
 
     async def transact(self, steps: Steps) -> Steps | bool:
