@@ -238,6 +238,7 @@ def _list_cells():
     pairs = [(defect, setting) for setting in _list_settings() for defect in (CORRECT, *DEFECTS)]
     # No other campaign has Compose, and so none could show that this warning reaches the gate.
     pairs += [(defect, Setting(env=COMPOSE, client="process", engine="pool")) for defect in (CORRECT, FAILED_JOB)]
+    pairs.append((CORRECT, Setting(env=COMPOSE, client="process", keys=PRELOADED)))
     return [Cell(*pair) for pair in pairs if can_strike(*pair)]
 
 
