@@ -19,7 +19,8 @@ MAX_PEAK_MB = 1000
 TIMEOUT_S = 1800
 
 PROGRAM = Path(sys.executable).with_name("splitbrain")
-OPTIONS = "--system redis --env local --nemesis kill --interval 2 --time-limit 5 --seed 1"
+OPTIONS = "--system redis --env local --nemesis kill --interval 2 --time-limit 5 --seed 1 --recovery-timeout 900"
+"""With the default timeout, the larger run would not read every key through every node, and so would look cheaper."""
 
 
 def measure_run(key_count: int, options: Sequence[str]) -> TimedProcess:
