@@ -6,6 +6,7 @@ A probe works on a fresh key that it prepares, so a correct system has no reason
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import count
 
 from msgspec import Struct
@@ -124,6 +125,8 @@ class Probes:
         await self._probe_at_once(plan, prepares_itself=False)
 
         for kind in kinds:
+            if kind == self._delete_kind:
+                await self._seek_first_success(kind)
             if kind not in self._session.successes.kinds:
                 self.unconfirmed.append(f"{kind} has never succeeded, so its recovery is not confirmed")
                 continue
@@ -133,6 +136,16 @@ class Probes:
             if problem := self._judge(kind, errors):
                 return problem
         return None
+
+    async def _seek_first_success(self, kind: str) -> None:
+        """Try a kind twice at each node, unless it has succeeded. Deletes are so rare that all may fail by chance."""
+        for node in self._nodes:
+            for attempt in range(2):
+                if kind in self._session.successes.kinds:
+                    return
+                self._clients.prepare_attempt(node, attempt)
+                with suppress(NoSuccess):
+                    await self._probe(kind, node, self._create_key(), prepares_itself=True)
 
     async def find_impaired(self) -> list[Node]:
         """Return the nodes that are excused from recovering, and at which a kind fails that all others serve."""
