@@ -228,6 +228,7 @@ def _list_settings():
     settings.append(Setting(env=COMPOSE, client="process"))
     settings.append(Setting(engine="dask"))
     settings.append(Setting(keys=PRELOADED))
+    settings.append(Setting(env=COMPOSE, client="process", keys=PRELOADED))
     with_faults = {setting.workload for setting in settings}
     settings += [Setting(workload=workload) for workload in WORKLOADS if workload not in with_faults]
     covered = {setting.env for setting in settings}
@@ -238,7 +239,6 @@ def _list_cells():
     pairs = [(defect, setting) for setting in _list_settings() for defect in (CORRECT, *DEFECTS)]
     # No other campaign has Compose, and so none could show that this warning reaches the gate.
     pairs += [(defect, Setting(env=COMPOSE, client="process", engine="pool")) for defect in (CORRECT, FAILED_JOB)]
-    pairs.append((CORRECT, Setting(env=COMPOSE, client="process", keys=PRELOADED)))
     return [Cell(*pair) for pair in pairs if can_strike(*pair)]
 
 
