@@ -6,6 +6,7 @@ The filter is a classic BPF program. See seccomp(2) and seccomp_unotify(2).
 from __future__ import annotations
 
 import ctypes
+import errno
 import fcntl
 import os
 import select
@@ -50,6 +51,9 @@ _ID = struct.Struct("=Q")
 _FLAG_CONTINUE = 0x1
 _FLAG_ADD_AND_SEND = 0x2
 _FLAG_WAKE_ON_SAME_CPU = 0x1
+
+_NOT_WAITING_ERRORS = (errno.ENOENT, errno.ESRCH, errno.EINPROGRESS)
+"""The last means that the call has been answered, but its thread has not run since, as happens on a busy machine."""
 
 WAKE_SIGNAL = signal.SIGUSR1
 """The signal that interrupts a blocking receive. The daemon must have a handler for it."""
@@ -196,11 +200,13 @@ class Listener:
             signal.pthread_kill(receiver, WAKE_SIGNAL)
 
     def request(self, request: int, data: bytes | bytearray) -> bool:
-        """Make an ioctl about a call. Return False if a signal has interrupted the call or killed the caller."""
+        """Make an ioctl about a call. Return False if it has its answer, or a signal has interrupted it."""
         try:
             fcntl.ioctl(self._descriptor, request, data)
-        except (FileNotFoundError, ProcessLookupError):
-            return False
+        except OSError as error:
+            if error.errno in _NOT_WAITING_ERRORS:
+                return False
+            raise
         return True
 
 

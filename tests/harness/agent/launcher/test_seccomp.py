@@ -1,8 +1,11 @@
-"""A compiled filter does what its rules say."""
+"""A compiled filter does what its rules say, and a call may be answered more than once."""
 
 from __future__ import annotations
 
+import errno
+import os
 import struct
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -54,3 +57,20 @@ def test_the_first_matching_rule_decides(rules, call, address, arguments):
     assert interpret(code, struct.pack("=iIQ6Q", call.number, call.abi, address, *arguments)) == next(
         matching, Action.ALLOW
     )
+
+
+def create_notification(monkeypatch, error):
+    """Return a call for which each request fails. A real thread cannot be kept from running after its answer."""
+    monkeypatch.setattr(seccomp, "fcntl", Mock(ioctl=Mock(side_effect=OSError(error, os.strerror(error)))))
+    listener = seccomp.Listener(os.open(os.devnull, os.O_RDONLY))
+    return seccomp.Notification(listener, 1, 1, SystemCall(Abi.X86_64, 0), 0, ())
+
+
+@pytest.mark.parametrize("error", [errno.ENOENT, errno.ESRCH, errno.EINPROGRESS])
+def test_an_answer_to_a_call_that_no_longer_waits_is_harmless(monkeypatch, error):
+    assert create_notification(monkeypatch, error).continue_call() is False
+
+
+def test_other_errors_of_an_answer_are_raised(monkeypatch):
+    with pytest.raises(OSError, match=os.strerror(errno.EMFILE)):
+        create_notification(monkeypatch, errno.EMFILE).return_descriptor(0)
