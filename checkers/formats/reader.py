@@ -32,7 +32,6 @@ from splitbrain.checkers.formats.mapping.conventions import (
 from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
-from splitbrain.checkers.history.history import FaultEvent
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
 from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
@@ -128,7 +127,6 @@ def _load(
     fields = FieldMapper(str(path), conventions.fields, conventions.renames, conventions.ignore)
     recording = Recording(str(path), meter, limits)
     numbers = NumberCells(as_text=conventions.numbers == "text")
-    fault_names: set[str] = set()
     recording.by_index = conventions.order != "time"
     with open_binary(path, limits=limits, meter=meter, copy=copy) as file:
         consumed: list[bytes] = []
@@ -138,7 +136,8 @@ def _load(
         if conventions.failed_cas == "auto":
             conventions = replace(conventions, failed_cas=FAILED_CAS_BY_FORMAT[form])
         batches = _parse(form, consumed, file, fields, numbers, conventions.truncated_tail, limits)
-        keyed = _add_batches(recording, _note_faults(batches, fault_names), form, conventions, fields, meter)
+        batches = _note_faults(batches, recording.fault_names)
+        keyed = _add_batches(recording, batches, form, conventions, fields, meter)
     if numbers.exist and conventions.numbers == "auto" and {"append", "get"} <= recording.names.keys():
         return reload(replace(conventions, numbers="text"), meter)
     recording.replies_have_keys = fields.calls.has_late_keys
@@ -150,8 +149,6 @@ def _load(
     with interruptible_by(meter or Meter(Budget())):
         loaded = _order_events(recording, form, keyed, order)
         truncation = _describe_dropped_line(fields, loaded.history, order)
-    if not loaded.history.faults:  # their places among the operations are lost, so they count from the start
-        loaded.history.faults = [FaultEvent(-1, name) for name in sorted(fault_names)]
     ambiguity.require_values(fields, loaded.history)
     return replace(
         loaded,

@@ -209,8 +209,8 @@ class KeySplit:
 def _list_faults(recording: Recording) -> list[FaultEvent]:
     """Return the events of the nemesis, in order."""
     nemesis = recording.processes.get(NEMESIS)
-    if nemesis is None:
-        return []
+    if nemesis is None:  # their places among the operations are lost, so they count from the start
+        return [FaultEvent(-1, name) for name in sorted(recording.fault_names)]
     names = list(recording.names)
     faults = []
     rank = -1

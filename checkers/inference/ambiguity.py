@@ -168,7 +168,8 @@ def _require_no_other_key(check: ModelCheck, model: str) -> None:
     for names in _list_subsets([*columns]):
         keys = zip(*(columns[name] for name in names), strict=True)
         operations = [replace(op, key=(op.key, *key)) for op, key in zip(history, keys, strict=True)]
-        keyed = replace(check.loaded, history=History(operations, history.source), order_by_time=None, ties=None)
+        with_keys = History(operations, history.source, faults=history.faults)
+        keyed = replace(check.loaded, history=with_keys, order_by_time=None, ties=None)
         if (verdict := recheck(check, keyed)) in (Verdict.VALID, Verdict.UNKNOWN):
             problem = f"invalid as a {model}, but {verdict} with the ignored {describe_fields(names)}"
             raise ModelError(one_line(f"{history.source}: {problem} {_advise(check, names, columns)}"))

@@ -102,6 +102,8 @@ class Recording:
         self.keys = Interner()
         self.errors = Interner({UNSET: 0})
         self.key_values: list[Key] = []
+        self.fault_names: set[str] = set()
+        """The operations of the nemesis in the file, even if the reader has dropped their events."""
         self.replies_have_arguments = False
         """Whether the argument of an update may appear only in its completion, as in Jepsen's formats."""
         self.replies_have_keys = False

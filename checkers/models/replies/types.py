@@ -223,7 +223,7 @@ class ReplyTypes:
             else operation
             for operation in history
         ]
-        return History(operations, history.source, note=history.note)
+        return History(operations, history.source, note=history.note, faults=history.faults)
 
     def _discard_reply(self, operation: Operation) -> Operation:
         """Return the operation with its mistyped reply, or the mistyped parts of it, removed.
