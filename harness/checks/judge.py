@@ -11,6 +11,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.audit import Audit
 from splitbrain.harness.checks.bypass import describe_bypass
@@ -33,7 +34,7 @@ from splitbrain.harness.checks.outcome import Check, explain_failure
 from splitbrain.harness.checks.points import find_last_hit, list_point_rows, name_point, name_unsynced_files
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests, list_layers
-from splitbrain.harness.clients.deletes import ERASE, REMOVE
+from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Downtime, Excuse
 from splitbrain.harness.definition.builder import format_command

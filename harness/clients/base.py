@@ -69,6 +69,13 @@ class Mismatch(msgspec.Struct, frozen=True):
     version: int | None = None
 
 
+def is_mismatch(reply: object) -> bool:
+    """Return whether the reply to a compare-and-set says that the register held another value."""
+    if isinstance(reply, Versioned):
+        return reply.value is False
+    return reply is False or isinstance(reply, Mismatch)
+
+
 class Blocking(msgspec.Struct, frozen=True):
     """The client methods that blocked their event loop, each with the longest time in seconds.
 

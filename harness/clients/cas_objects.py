@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from numbers import Number
 from typing import Any
 
-from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned
+from splitbrain.harness.clients.base import Definite, Indefinite, Mismatch, Versioned, is_mismatch
 from splitbrain.harness.safety.escape import short
 
 MAX_CAS_ATTEMPTS = 10
@@ -42,13 +42,12 @@ async def execute_with_cas(call: Call, operation: str, *arguments: object) -> ob
         if new_value == value:
             return result
         outcome = await call("cas", key, value, new_value)
-        if isinstance(outcome, Versioned) and outcome.value is False:
-            outcome = False
-        if outcome is True or isinstance(outcome, Versioned):
+        if is_mismatch(outcome):
+            value = outcome.actual if isinstance(outcome, Mismatch) else _without_version(await call("read", key))
+        elif outcome is True or isinstance(outcome, Versioned):
             return result
-        if outcome is not False and not isinstance(outcome, Mismatch):
+        else:
             raise Indefinite(f"cas returned {short(repr(outcome))}; expected True, False or Mismatch")
-        value = outcome.actual if isinstance(outcome, Mismatch) else _without_version(await call("read", key))
     raise Definite(CONTENDED)
 
 

@@ -11,7 +11,8 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final, Protocol, runtime_checkable
 
-ERASE: Final = "erase"
+from splitbrain.checkers.history.display import ERASE
+
 REMOVE: Final = "remove"
 DELETE_OPERATIONS: Final = frozenset({ERASE, REMOVE, "delete", "dequeue"})
 """The operations of all built-in workloads that take data away."""

@@ -15,7 +15,7 @@ from os.path import commonprefix
 from random import Random
 
 from splitbrain.checkers.damaged_values import mark_damaged
-from splitbrain.harness.clients.base import Client, Definite, Indefinite, Mismatch, Versioned
+from splitbrain.harness.clients.base import Client, Definite, Indefinite, Mismatch, Versioned, is_mismatch
 from splitbrain.harness.clients.deletes import ask_for_deletes
 from splitbrain.harness.safety.escape import short
 
@@ -185,7 +185,7 @@ class PaddedClient:
         except (Definite, Indefinite):
             padding.note_outcome(strings[-1], has_succeeded=False)
             raise
-        if result is not False and not isinstance(result, Mismatch):
+        if not is_mismatch(result):
             padding.note_outcome(strings[-1], has_succeeded=True)
         return result
 

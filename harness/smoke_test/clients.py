@@ -7,11 +7,11 @@ from itertools import pairwise
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import count_overlaps, is_timeout_error
-from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer
-from splitbrain.harness.clients.deletes import ERASE
+from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer, is_mismatch
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.smoke_test.adapter import find_blocking, short_repr, use_and_close_client
@@ -115,7 +115,7 @@ async def check_cas(fixture: Fixture) -> str:
             raise StepFailed(f"`cas` returned {short_repr(answer)}; {hint}")
         outcome = f"`cas` from {old} to {new} returned {short_repr(answer)}"
         before = {1: "was never written", 2: "was 1", 3: "was 2"}[new]
-        has_succeeded = answer is True or (isinstance(answer, Versioned) and answer.value is not False)
+        has_succeeded = not is_mismatch(answer)
         if has_succeeded != should_succeed:
             raise StepFailed(f"{outcome} although the key {before}")
         if (actual := without_version(await fixture.call(node, "read", key))) != expected:

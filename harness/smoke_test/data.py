@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from splitbrain.checkers.history.display import ERASE
 from splitbrain.harness.clients.base import Definite
-from splitbrain.harness.clients.deletes import ERASE, REMOVE, ask_for_deletes
+from splitbrain.harness.clients.deletes import REMOVE, ask_for_deletes
 from splitbrain.harness.smoke_test.adapter import short_repr
 from splitbrain.harness.smoke_test.cluster import Fixture, without_version
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped

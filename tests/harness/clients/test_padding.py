@@ -1,12 +1,15 @@
 """Values of many sizes: each stands for its integer, and any damage to one shows."""
 
+import asyncio
+from unittest.mock import AsyncMock
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain import System
+from splitbrain import Mismatch, System, Versioned
 from splitbrain.checkers.damaged_values import describe_damage
-from splitbrain.harness.clients.padding import Padding
+from splitbrain.harness.clients.padding import PaddedClient, Padding
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.systems.builtin.redis import Redis
 from splitbrain.harness.systems.support import find_max_value_bytes
@@ -62,3 +65,18 @@ def test_the_size_of_a_built_in_adapter_applies_only_to_its_own_client():
 def test_a_wrong_size_is_refused(size):
     with pytest.raises(UsageError, match="max_value_bytes"):
         type("Mine", (System,), {"max_value_bytes": size})
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_stored"),
+    [(True, True), (Versioned(True, 2), True), (False, False), (Versioned(False, 1), False), (Mismatch(None), False)],
+)
+def test_only_a_successful_cas_shows_that_large_values_are_accepted(reply, is_stored):
+    padding = Padding(5000)
+    largest = padding.find_largest_value()
+    for _ in range(50):
+        padding.note_outcome("short", has_succeeded=True)
+        padding.note_outcome(padding.pad(largest), has_succeeded=False)
+    client = PaddedClient(AsyncMock(call=AsyncMock(return_value=reply)), padding)
+    asyncio.run(client.call("cas", KEY, None, largest))
+    assert (padding.describe_refused_sizes() is None) == is_stored
