@@ -41,7 +41,7 @@ def list_data_warnings(test: Test, system: System, workload: Workload) -> dict[s
     warnings = {}
     could_delete = isinstance(workload, Deleting) and workload.client_can_delete and system.can_delete
     if could_delete and test.revision_number == CLOSING_AUDIT and test.simulates_programs:
-        # That is the default of the pytest marker and of `simulate`, so the user has not chosen it.
+        # That is the default of the pytest marker and of `simulate`, which learn of the deletes from this warning.
         problem = f"the client can delete, but revision {CLOSING_AUDIT} has no deletes"
         warnings[DELETES] = f"{problem}; set revision={REALISTIC_DATA}"
     padding = get_padding(workload)

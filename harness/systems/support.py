@@ -69,14 +69,21 @@ def find_client_command(system: type[System], option: str | None = None) -> Clie
 def find_max_value_bytes(system: System) -> int | None:
     """Return the size of the largest value for the run's clients; None if they take integers. Raises `UsageError`."""
     validate_data_attributes(system.name, system.max_value_bytes, system.can_delete)
-    own_names = set(vars(system))
-    for cls in type(system).__mro__:
-        if not cls.__module__.startswith(f"{__package__}."):
-            own_names.update(vars(cls))
+    own_names = {*vars(system), *list_own_attributes(type(system))}
     has_own_client = system.client_process_pool is not None or not own_names.isdisjoint({"client", "open_client"})
     if has_own_client and "max_value_bytes" not in own_names:
         return None  # a built-in adapter speaks only for its own client
     return system.max_value_bytes
+
+
+def list_own_attributes(system: type[System]) -> set[str]:
+    """Return the names that the adapter does not merely inherit from `System` or from a built-in adapter."""
+    own_classes = [cls for cls in system.__mro__ if not cls.__module__.startswith(f"{__package__}.")]
+    return {name for cls in own_classes for name in vars(cls)}
+
+
+def extends_built_in(system: type[System]) -> bool:
+    return any(cls.__module__.startswith(f"{__package__}.builtin.") for cls in system.__mro__)
 
 
 def _get_class(system: System | type[System]) -> type[System]:

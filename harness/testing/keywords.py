@@ -19,6 +19,7 @@ from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.systems import choose_system
 from splitbrain.harness.systems.names import join_compose_files
+from splitbrain.harness.systems.support import list_own_attributes
 from splitbrain.harness.workloads import WORKLOADS
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
@@ -80,6 +81,17 @@ def define_case(
     return test.with_revision(revision or select_case_revision(test))
 
 
+def states_revision(keywords: Mapping[str, object]) -> bool:
+    """Return whether these keywords of `define_case`, or the scenario file that they name, choose a revision."""
+    if keywords.get("revision") is not None:
+        return True
+    scenario = keywords.get("scenario")
+    if not isinstance(scenario, str | Path):
+        return False
+    _, options = load_scenario(Path(scenario), {name: keywords[name] for name in OPTIONS if name in keywords})
+    return "revision" in options
+
+
 def select_case_revision(test: Test) -> int:
     """Return the revision of a test whose keywords state none. Imports the adapter."""
     revision = select_revision(test)
@@ -92,8 +104,9 @@ def select_case_revision(test: Test) -> int:
 def _needs_realistic_data(test: Test) -> bool:
     """Return whether the test uses something that no release had before that revision, so that no old seed has it."""
     is_always_eventual = WORKLOADS.find(test.workload).consistency is not None
-    has_sizes = test.simulates_programs and type(test.system_class.max_value_bytes) is int
-    return bool(test.preload) or is_always_eventual or has_sizes
+    system = test.system_class
+    declares_sizes = "max_value_bytes" in list_own_attributes(system) and system.max_value_bytes is not None
+    return bool(test.preload) or is_always_eventual or (declares_sizes and test.simulates_programs)
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:

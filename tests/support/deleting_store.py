@@ -114,6 +114,10 @@ class Old(Store):
     client_class = OldClient
 
 
+class Small(Store):
+    max_value_bytes = None
+
+
 class OptedOut(Store):
     can_delete = False
 

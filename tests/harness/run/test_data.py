@@ -6,6 +6,7 @@ import tempfile
 
 import pytest
 
+from splitbrain import simulate
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.harness.cli import call
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT, REALISTIC_DATA, RETIRED_KEYS
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.skipif(bool(support.why_unavailable()), reason="program
 ADAPTERS = SUPPORT / "deleting_store.py"
 RESTART = ["wait 1500ms", "start kill on n1", "stop kill", "wait 200ms"]
 DEFAULTS = {"seed": 1, "nodes": 1, "rate": 100, "time_limit": 1, "revision": REALISTIC_DATA, "scenario": RESTART}
+WITHOUT_REVISION = {"nodes": 1, "rate": 100, "time_limit": 1, "workload": "register"}
 REPLICATED = {"adapter": "Eventual", "nodes": 3, "scenario": None, "time_limit": 3, "interval": 1}
 
 
@@ -97,9 +99,30 @@ def test_a_run_warns_if_no_large_value_is_accepted(run_store):
     assert "sizes" in run.results.warnings
 
 
+@pytest.mark.integration
+@pytest.mark.splitbrain(
+    system=f"{ADAPTERS}:Small", tuning="bug=revives", scenario=RESTART, seeds=[1], **WITHOUT_REVISION
+)
+def test_the_marker_uses_the_deletes_of_a_client(splitbrain_run):
+    assert find_rule(splitbrain_run) == AnomalyName.RESURRECTED_VALUE
+
+
 @pytest.mark.slow
-def test_a_simulation_warns_if_its_default_revision_has_no_deletes(run_store):
-    assert "deletes" in run_store("register", revision=CLOSING_AUDIT).results.warnings
+@pytest.mark.parametrize(("adapter", "revision"), [("Small", REALISTIC_DATA), ("Old", CLOSING_AUDIT)])
+def test_the_default_revision_of_a_simulation_depends_on_whether_its_client_can_delete(adapter, revision):
+    options = {"system": f"{ADAPTERS}:{adapter}", "seed": 1, "scenario": RESTART, **WITHOUT_REVISION}
+    assert simulate(**options).events == simulate(**options, revision=revision).events
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_in_file", [False, True])
+def test_a_stated_revision_is_kept_with_a_warning_if_it_has_no_deletes(tmp_path, is_in_file):
+    file = tmp_path / "steps.toml"
+    file.write_text(f"steps = {json.dumps(RESTART)}\nrevision = {CLOSING_AUDIT}")
+    stated = {"scenario": file} if is_in_file else {"scenario": RESTART, "revision": CLOSING_AUDIT}
+    run = simulate(system=f"{ADAPTERS}:Small", seed=1, **stated, **WITHOUT_REVISION)
+    assert not list_deletes(run)
+    assert "deletes" in run.results.warnings
 
 
 @pytest.mark.slow
