@@ -7,15 +7,17 @@ late, or a stale replica that no read has reached yet, cannot contradict anythin
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Set
+from collections.abc import Awaitable, Callable, Sequence, Set
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.models.properties import FINAL_READ
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness import generator
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.generator import Template
+from splitbrain.harness.generator import EachProcess, Template, operations
+from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.replicas import ReplicaReads
 from splitbrain.harness.run.session import Session
@@ -47,21 +49,8 @@ class Convergence:
 
     def would_pass(self, keys: Set[Key]) -> bool:
         """Return whether these keys would be valid if each node repeated its last answers in final reads."""
-        session = self._session
-        events = [event for event in session.list_audited_events() if event.key in keys or event.process == NEMESIS]
         answers = [(key, value) for _, key, value in self._reads.list_answers() if key in keys]
-        time_ns = session.environment.now_ns()
-        process = 1 + max((event.process for event in events if isinstance(event.process, int)), default=0)
-        index = len(session.recorder)
-        for key, value in answers:
-            invocation = Event(index=index, time=time_ns, type="invoke", process=process, f=FINAL_READ, key=key)
-            events += [invocation, replace(invocation, index=index + 1, type="ok", value=value)]
-            index += 2
-        try:
-            result = session.workload.check(History.of_events(events), session.policy.prefix_budget)
-        except Exception:  # noqa: BLE001 - the final check meets the same error, and reports it
-            return False
-        return result.verdict is Verdict.VALID
+        return _predict_verdict(self._session, keys, answers) is Verdict.VALID
 
     async def complete_final_reads(self, first_index: int) -> list[Node]:
         """Give each answer in the audit a final read at the same node, unless it has had one since that event.
@@ -93,3 +82,43 @@ class Convergence:
 
         await self._clients.on_all(range(test.concurrency), read_on)
         return [node for node, keys in unread.items() if keys]
+
+
+async def wait_without_audit(session: Session, driver: Driver, clients: NodeClients, keys: Sequence[Key]) -> bool:
+    """Let every client read the keys of a custom workload until that would pass, for up to `convergence_s`.
+
+    Returns whether the round can do without final reads.
+    """
+    invocations = (event for event in session.list_audited_events() if event.type == "invoke")
+    if not any(event.f == "read" and event.value is None for event in invocations):
+        return False  # the workload may know only `final-read`
+
+    began_s = clients.now_s()
+    while True:
+        first_index = len(session.recorder)
+        reads = operations(Template("read", key) for key in keys)
+        await driver.drive(generator.clients(EachProcess(reads)))
+        answers = [(event.key, event.value) for event in session.recorder.peek(first_index) if event.type == "ok"]
+        if _predict_verdict(session, set(keys), answers) is Verdict.VALID:
+            # A custom check may take all updates for lost if there is no final read.
+            return _predict_verdict(session, set(keys), answers=[]) in (Verdict.VALID, Verdict.UNKNOWN)
+        if clients.now_s() - began_s >= session.system.convergence_s:
+            return False
+        await clients.back_off(began_s)
+
+
+def _predict_verdict(session: Session, keys: Set[Key], answers: Sequence[tuple[Key, object]]) -> Verdict | None:
+    """Return the verdict on these keys if final reads with these answers followed; None if the check raises."""
+    events = [event for event in session.list_audited_events() if event.key in keys or event.process == NEMESIS]
+    time_ns = session.environment.now_ns()
+    process = 1 + max((event.process for event in events if isinstance(event.process, int)), default=0)
+    index = len(session.recorder)
+    for key, value in answers:
+        invocation = Event(index=index, time=time_ns, type="invoke", process=process, f=FINAL_READ, key=key)
+        events += [invocation, replace(invocation, index=index + 1, type="ok", value=value)]
+        index += 2
+    try:
+        result = session.workload.check(History.of_events(events), session.policy.prefix_budget)
+    except Exception:  # noqa: BLE001 - the final check meets the same error, and reports it
+        return None
+    return result.verdict

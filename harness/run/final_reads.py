@@ -13,7 +13,7 @@ from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.audit import Auditor
-from splitbrain.harness.run.convergence import Convergence
+from splitbrain.harness.run.convergence import Convergence, wait_without_audit
 from splitbrain.harness.run.driver import Driver, Worker
 from splitbrain.harness.run.exit_watch import start_after_expected_exits
 from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations
@@ -209,8 +209,15 @@ class FinalReads:
         elif self._auditor is not None and self._session.policy.limits_converged_reads:
             # Only an audit has many keys, and can report those that a limit leaves out.
             self._auditor.left_out |= await self._operations.read_converged(self._test.recovery_limit_s)
-        else:
+        elif not await self._converges_early():
             await self._operations.read_converged(limit_s=None)
+
+    async def _converges_early(self) -> bool:
+        """Return whether a custom workload can leave its final reads to the last phase."""
+        session = self._session
+        if not session.shortens_convergence or session.is_last_phase or session.audited_workload is not None:
+            return False
+        return await wait_without_audit(session, self._driver, self._clients, self._operations.list_keys())
 
     async def _read_converged_if_needed(self, auditor: Auditor) -> None:
         """Wait in full and run the final reads, but before the last phase only if they might fail."""

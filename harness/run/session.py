@@ -195,8 +195,10 @@ class Session:
     @property
     def shortens_convergence(self) -> bool:
         """Whether only the last phase has to wait in full for eventual consistency (`run.convergence`)."""
-        is_audited = self.audited_workload is not None
-        return self.test.consistency == EVENTUAL and is_audited and self.test.has_revision(REALISTIC_DATA)
+        if self.test.consistency != EVENTUAL or not self.test.has_revision(REALISTIC_DATA):
+            return False
+        has_several_rounds = self.test.has_rounds and self.workload.is_repeatable
+        return self.audited_workload is not None or has_several_rounds
 
     def list_audited_events(self) -> list[Event]:
         """Return the events of the keys that the final phase reads: the round's own, and some preloaded ones."""

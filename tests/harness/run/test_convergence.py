@@ -15,6 +15,7 @@ pytestmark = [
 ]
 
 ADAPTERS = Path(ailing_server.__file__).with_name("forgetful_store.py")
+WORKLOADS = ADAPTERS.with_name("eventual_workloads.py")
 CONVERGENCE_S = 20
 DEFAULTS = {
     "seed": 1,
@@ -85,4 +86,28 @@ def test_a_replica_without_final_reads_is_not_known_to_agree():
 @pytest.mark.slow
 def test_earlier_revisions_wait_in_each_round():
     [played] = run_store("Eventual", workload="set", revision=RETIRED_KEYS).results.rounds
+    assert played.end - played.begin > CONVERGENCE_S
+
+
+def test_the_rounds_of_a_custom_workload_wait_only_until_the_replicas_agree():
+    run = run_store("Converges", workload=f"{WORKLOADS}:Unaudited", time_limit=8)
+    run.assert_valid()
+    assert len(run.results.rounds) > 1
+    keys = {event.key for event in run.events if event.process != "nemesis"}
+    assert {event.key for event in list_final_reads(run)} == keys
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("adapter", ["Diverges", "DivergesLate"])
+def test_a_custom_workload_still_finds_replicas_that_differ(adapter):
+    run = run_store(adapter, workload=f"{WORKLOADS}:Unaudited")
+    assert run.results.checks["linearizable"].verdict == "invalid"
+    assert list_final_reads(run)
+
+
+@pytest.mark.slow
+def test_a_custom_check_that_needs_final_reads_gets_them_in_each_round():
+    run = run_store("Eventual", workload=f"{WORKLOADS}:NeedsFinalReads")
+    run.assert_valid()
+    [played] = run.results.rounds
     assert played.end - played.begin > CONVERGENCE_S
