@@ -80,6 +80,9 @@ class CustomFaults:
             pending.is_stopping = True
             self._environment.spawn(self._stop_with_retries(name, node, pending))
 
+    def is_stopping(self, name: str) -> bool:
+        return any(pending.is_stopping for (fault, _), pending in self._pending.items() if fault == name)
+
     def find_unfinished_stop(self, name: str) -> str | None:
         """Describe a `stop` that is still under way, or return None. Raises `EnvironmentFailure` if one has failed."""
         entries = {node: pending for (fault, node), pending in self._pending.items() if fault == name}
@@ -192,7 +195,8 @@ class CustomFaults:
         name = self._holds[node].fault
         if name in self._crashing:
             if not await self._cluster.statuses([node]):  # it may be about to refuse what `stop` has since repaired
-                await self._cluster.kill(node)
+                async with self._cluster.crash_gate.enter():
+                    await self._cluster.kill(node)
             await self._cluster.ledger.withdraw(node, f"{name} ends")
         await self._start_node(name, node)
         self._holds.pop(node, None)

@@ -91,6 +91,7 @@ class Situation(Struct, frozen=True):
     faults: Collection[str]
     no_points: str | None = None
     custom: Sequence[str] = ()
+    custom_with_stop: Sequence[str] = ()
     unsupported: Collection[str] = ()
     predates_actions: bool = False
     """Whether the test's revision lacks the profile `ACTIONS`, which would give its seeds other profiles."""

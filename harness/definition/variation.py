@@ -25,7 +25,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.option import NESTED_EPISODES, Exploration, NemesisSpec
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.faults import draw_fault_stress, list_custom_faults
+from splitbrain.harness.systems.faults import draw_fault_stress, has_stop, list_custom_faults
 from splitbrain.harness.systems.support import find_lacking
 
 
@@ -199,6 +199,7 @@ def find_situation(test: Test) -> profiles.Situation:
         faults,
         no_points,
         custom=list(list_custom_faults(system)),
+        custom_with_stop=[name for name, fault in list_custom_faults(system).items() if has_stop(fault)],
         unsupported=unsupported,
         predates_actions=not test.has_revision(REALISTIC_DATA),
     )

@@ -1,6 +1,7 @@
 """Choose the operator's action for the next episode of `points-actions`. This module does no I/O.
 
-An action is written as an item of `--nemesis`, such as `compact` or `membership:add`.
+An action is written as an item of `--nemesis`, such as `compact` or `membership:add`. The `stop` of a custom fault
+is an action of its own, such as `backup:stop`.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from random import Random
 
 from splitbrain.harness.definition.profiles import Situation
 
+_STOP = ":stop"
 _ITEMS = {"membership": ("membership:add", "membership:remove")}
 
 _BUILT_IN_COST = 3
@@ -19,7 +21,13 @@ _BUILT_IN_COST = 3
 
 def list_items(situation: Situation) -> list[str]:
     """Return the actions that are possible."""
-    return [item for name in situation.actions for item in _ITEMS.get(name, (name,))]
+    starts = [item for name in situation.actions for item in _ITEMS.get(name, (name,))]
+    stops = [name + _STOP for name in situation.select(*situation.custom_with_stop)]
+    return [*starts, *stops]
+
+
+def is_stop(action: str) -> bool:
+    return action.endswith(_STOP)
 
 
 def name_fault(action: str) -> str:
@@ -47,5 +55,5 @@ class ActionTurns:
         return self._turns[action] == 1
 
     def _draw_due_time(self, action: str) -> float:
-        cost = 1 if action in self._custom else _BUILT_IN_COST
+        cost = 1 if name_fault(action) in self._custom else _BUILT_IN_COST
         return cost * (self._turns[action] + self._random.random())

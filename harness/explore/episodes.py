@@ -17,10 +17,11 @@ from msgspec import Struct
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.profiles import CRASHING_FAULTS, HOLDING_FAULTS, Situation
 from splitbrain.harness.environments.points import format_context_pattern, format_exact_pattern
-from splitbrain.harness.explore.actions import name_fault
+from splitbrain.harness.explore.actions import is_stop, name_fault
 from splitbrain.harness.explore.sweep import ERRORS, KILL, Aim
 from splitbrain.harness.nemesis.scenario import (
     IN_BACKGROUND,
+    BeginToStop,
     EndWorkload,
     Scenario,
     Wait,
@@ -261,6 +262,8 @@ class Episodes(Struct, frozen=True):
 
     def disturb_action(self, action: str) -> Scenario | None:
         """Return an episode for the action that needs no point; None if there is no such episode."""
+        if is_stop(action):  # the episodes of its start call it too
+            return None
         situation = self.situation
         kinds = []
         if len(situation.nodes) > 1:
@@ -274,13 +277,18 @@ class Episodes(Struct, frozen=True):
     def _crash_action(self, aim: Aim) -> list[str]:
         """Crash at a point that any node reaches during the action, or shortly after it."""
         assert aim.action is not None
+        fault = name_fault(aim.action)
         steps = [self._wait(0.3, 1)]
+        if is_stop(aim.action):  # clients work in between, so that there is something to finish
+            steps += [self._start_action(fault, self._choose_target()), self._wait(0.3, 1)]
+            act = str(BeginToStop(fault))
+        else:
+            act = self._start_action(aim.action, self._choose_target())
         if self.random.random() < _IDLE_SHARE:
             steps += self._end_workload()
-        start = self._start_action(aim.action, self._choose_target())
         reach = WaitForPoint(_AFTER_ACTION_S, ("any",), aim.pattern, context=format_context_pattern(aim.context))
         victims = self.random.choice(("source", "all"))
-        return [*steps, start, str(reach), *self._crash(aim, victims), f"stop {name_fault(aim.action)}"]
+        return [*steps, act, str(reach), *self._crash(aim, victims), f"stop {fault}"]
 
     def crash_after_action(self, action: str) -> list[str]:
         """Kill all nodes once the action is acknowledged. No later update has made its last changes durable."""

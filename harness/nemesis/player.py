@@ -23,6 +23,7 @@ from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.random_schedule import MAX_EXTENSION_S, random_request
 from splitbrain.harness.nemesis.scenario import (
     PREVIOUS,
+    BeginToStop,
     EndWorkload,
     Roles,
     Start,
@@ -243,6 +244,8 @@ class ScenarioPlayer:
                 return None
             case Start(spec, roles) if not spec.lasting:
                 await self._start(self._find_fault(spec), roles, trigger, script.is_episode)
+            case BeginToStop():
+                await self._begin_to_stop_action(partial(self._watch_next_point, script, index))
             case Stop(name) if self._background is not None and self._background.name == name:
                 await self._stop_action(self._background)
             case Stop(name):
@@ -310,7 +313,7 @@ class ScenarioPlayer:
 
     async def _wait_for_point(self, step: WaitForPoint, script: Script, index: int) -> Trigger | None:
         watch = script.build_watch(index, self._find_nodes(step.roles))
-        if not (isinstance(script.steps[index - 1], Start | Stop) if index else script.is_watched):
+        if not (isinstance(script.steps[index - 1], Start | BeginToStop | Stop) if index else script.is_watched):
             await self._points.watch(watch)
         action = self._background
         trigger = await self._wait_for_hold(step, watch, is_first_start=script.is_watched)
@@ -481,8 +484,27 @@ class ScenarioPlayer:
         self._begun = _require_begun(name, outcome)
         self._roles[PREVIOUS] = self._begun.nodes
 
-    async def _stop_action(self, action: BackgroundAction) -> None:
+    async def _begin_to_stop_action(self, prepare: Callable[[], Awaitable[None]]) -> None:
+        """Wait until the action has been applied, and return once its undo is under way."""
+        action = self._background
+        assert action is not None
         while action.completion is None:
+            await self._environment.sleep(_PROMPT_POLL_S)
+        _require_begun(action.name, action.completion.value)
+
+        async def carry_out() -> None:
+            await self._nemesis.stop(action.name)
+            action.is_stopping = False
+
+        action.prepare_undo = prepare
+        action.is_stopping = True
+        self._environment.spawn(carry_out())
+        while action.is_stopping and action.prepare_undo is not None:
+            await self._environment.sleep(_PROMPT_POLL_S)
+        await self._environment.sleep(_HEAD_START_S)
+
+    async def _stop_action(self, action: BackgroundAction) -> None:
+        while action.completion is None or action.is_stopping:
             await self._environment.sleep(_PROMPT_POLL_S)
         self._background = None
         await self._stop(action.name)

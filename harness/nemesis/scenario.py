@@ -24,6 +24,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import UNRESERVED_FAULTS, fault_type
 from splitbrain.harness.nemesis.fault import AT, ON, find_target, find_trigger_problem, has_trigger
+from splitbrain.harness.nemesis.faults.custom import CustomFault
 from splitbrain.harness.nemesis.option import NemesisSpec, find_lasting_problem, format_fault, parse_single_fault
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nemesis.units import format_number, time_ms
@@ -50,8 +51,8 @@ _UNUSED_INTERVAL_S = 10.0
 """A spec must have an interval, even though the steps decide when its fault begins."""
 
 _FORMS = (
-    "`wait 2s`, `start FAULT [on ROLE] [in the background]`, `stop FAULT`, `end workload [after a delete]`, "
-    "`next round`, or `wait up to 10s for` followed by "
+    "`wait 2s`, `start FAULT [on ROLE] [in the background]`, `[begin to] stop FAULT`, "
+    "`end workload [after a delete]`, `next round`, or `wait up to 10s for` followed by "
     "`ROLE to log /PATTERN/`, `ROLE to reach /PATTERN/ [in context /PATTERN/]`, `a new leader`, "
     "`an update` or `the first update`"
 )
@@ -144,6 +145,15 @@ class Stop(Struct, frozen=True):
         return f"stop {self.fault}"
 
 
+class BeginToStop(Struct, frozen=True):
+    """Call `stop` of the custom fault in the background, so that the steps until its `Stop` can interrupt that too."""
+
+    fault: str
+
+    def __str__(self) -> str:
+        return f"begin to stop {self.fault}"
+
+
 class EndWorkload(Struct, frozen=True):
     """Let the clients rest until the final reads of the round. With `after_delete`, first wait briefly for a delete."""
 
@@ -159,7 +169,8 @@ class NextRound(Struct, frozen=True):
 
 NEXT_ROUND: Final = "next round"
 
-Step = Wait | WaitForLog | WaitForPoint | WaitForLeader | WaitForUpdate | Start | Stop | EndWorkload | NextRound
+_AnyWait = Wait | WaitForLog | WaitForPoint | WaitForLeader | WaitForUpdate
+Step = _AnyWait | Start | BeginToStop | Stop | EndWorkload | NextRound
 
 
 def split_rounds(steps: Sequence[Step]) -> list[list[Step]]:
@@ -223,6 +234,8 @@ def parse_scenario(scenario: Sequence[str], custom: Collection[str] | None = Non
             step = _parse_step(text.strip(), custom)
             _require_valid_order(steps[first:], step)
             _require_valid_overlap(steps[first:], step)
+            if isinstance(step, BeginToStop):
+                _require_stoppable(steps[first:], step.fault, custom)
             if index and awaits_first_update([step]):
                 raise ValueError("only the first step can wait for the first update; write `an update`")
             if isinstance(step, NextRound):
@@ -265,8 +278,8 @@ def _parse_step(text: str, custom: Collection[str] | None) -> Step:
     if match := re.fullmatch(r"start +(\S+)(?: +on +(.+?))?( +in +the +background)?", text):
         start = _parse_start(match[1], _split_roles(match[2]) if match[2] else (), custom)
         return _move_to_background(start, custom) if match[3] else start
-    if match := re.fullmatch(r"stop +([^\s:]+)", text):
-        return Stop(match[1])
+    if match := re.fullmatch(r"(begin +to +)?stop +([^\s:]+)", text):
+        return BeginToStop(match[2]) if match[1] else Stop(match[2])
     raise ValueError(f"write {_FORMS}")
 
 
@@ -317,6 +330,20 @@ def _move_to_background(start: Start, custom: Collection[str] | None) -> Start:
     return Start(start.spec, start.roles, in_background=True)
 
 
+def _require_stoppable(earlier: Sequence[Step], fault: str, custom: Collection[str] | None) -> None:
+    """Raise ValueError unless a step can begin to stop this fault."""
+    is_stoppable = False
+    for step in earlier:
+        if isinstance(step, Start) and step.spec.name == fault:
+            is_stoppable = step.in_background
+        elif step in (Stop(fault), BeginToStop(fault)):
+            is_stoppable = False
+    if not is_stoppable:
+        raise ValueError(f"it must follow a step `start {short(fault)} {IN_BACKGROUND}`, and only once")
+    if not issubclass(fault_type(fault, UNRESERVED_FAULTS if custom is None else custom), CustomFault):
+        raise ValueError(f"that is only for the adapter's own faults; write `stop {fault}`")
+
+
 def _require_valid_overlap(earlier: Sequence[Step], step: Step) -> None:
     """Raise ValueError if the step and an action in the background could wait for each other."""
     active: dict[str, Start] = {}
@@ -329,7 +356,7 @@ def _require_valid_overlap(earlier: Sequence[Step], step: Step) -> None:
     if action is None:
         return
     others = [name for name in active if name != action]
-    if step == Stop(action) and others:
+    if step in (Stop(action), BeginToStop(action)) and others:
         raise ValueError(f"{others[0]} may keep {action} from ending; put `stop {others[0]}` before this step")
     if isinstance(step, Start) and not step.spec.lasting:
         fault = fault_type(step.spec.name)

@@ -79,6 +79,12 @@ class AddedAction(Fault):
     """
 
 
+def has_stop(fault: type[Fault] | Fault) -> bool:
+    """Return whether the fault has anything to undo."""
+    cls = fault if isinstance(fault, type) else type(fault)
+    return cls.stop is not Fault.stop
+
+
 def is_added_action(entry: object) -> bool:
     return _is_instance_or_subclass(entry, AddedAction)
 

@@ -27,7 +27,7 @@ def rewrite(occasion):
 
 
 def serve(method, key=None, element=None):
-    if method == "compact":
+    if method in ("compact", "backup"):
         rewrite(method)
     if method == "schedule":
         threading.Timer(0.3, rewrite, [method]).start()

@@ -36,6 +36,29 @@ class Bounce(Fault):
         return [node.stop(), node.start()]
 
 
+class Backup(Compact):
+    """Only its end rewrites the log."""
+
+    def start(self, node, nodes):
+        return "begun"
+
+    def stop(self, node, nodes):
+        super().start(node, nodes)
+
+
+class Offline(Fault):
+    """Its end restarts the node."""
+
+    may_crash = True
+
+    def start(self, node, nodes):
+        return "begun"
+
+    def stop(self, node, nodes):
+        node.stop()
+        node.start()
+
+
 class Broken(Fault):
     def start(self, node, nodes):
         raise ValueError("it never works")
@@ -48,9 +71,9 @@ class Refused(Fault):
 
 class Maintained(System):
     workloads = ("set",)
-    settings = {"bug": ("none", "compact", "schedule", "shutdown", "upgrade")}  # noqa: RUF012
-    faults = (Compact, Schedule, Bounce, Broken, Refused)
-    exclude_faults = ("disk", "broken", "refused")  # the server syncs nothing
+    settings = {"bug": ("none", "compact", "schedule", "backup", "shutdown", "upgrade")}  # noqa: RUF012
+    faults = (Compact, Schedule, Bounce, Backup, Offline, Broken, Refused)
+    exclude_faults = ("disk", "backup", "offline", "broken", "refused")  # the server syncs nothing
     operation_timeout_s = 5
 
     def files(self, node, nodes):

@@ -76,7 +76,7 @@ def test_a_crash_hits_a_node_that_the_action_stops_or_starts(run, action, point)
 
 @pytest.mark.slow
 @pytest.mark.rotated
-@pytest.mark.parametrize("action", ["compact", "schedule", "shutdown"])
+@pytest.mark.parametrize("action", ["compact", "schedule", "backup", "shutdown"])
 def test_the_profile_finds_the_bug_and_a_replay_and_a_retry_repeat_it(run, tmp_path, action):
     results = run(explore_only(action), bug=action, seconds=60)
     assert results["verdict"] == "invalid"
@@ -85,6 +85,23 @@ def test_the_profile_finds_the_bug_and_a_replay_and_a_retry_repeat_it(run, tmp_p
     retry = run(explore_only(action), bug=action)
     assert retry["verdict"] == "invalid"
     assert [request["count"] for request in retry["requests"] if request["kind"] == "point"] == [1]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("action", "bug", "verdict"),
+    [
+        ("backup", "none", "valid"),
+        pytest.param("offline", "none", "valid", marks=NIGHTLY),
+        pytest.param("offline", "shutdown", "invalid", marks=NIGHTLY),
+    ],
+)
+def test_a_crash_hits_a_node_while_a_custom_fault_is_being_stopped(run, action, bug, verdict):
+    steps = interrupt(action)
+    steps.insert(2, f"begin to stop {action}")
+    results = run(steps, bug)
+    assert results["verdict"] == verdict, results["reason"]
+    assert results["faults"][-1]["point"]
 
 
 @pytest.mark.slow

@@ -50,6 +50,11 @@ def test_what_the_profile_cannot_do_is_refused(more):
         define_test("redis", f"explore:{ACTIONS},{more}")
 
 
+def test_the_stop_of_a_custom_fault_is_an_action_if_the_fault_defines_one():
+    items = list_items(find_situation(define_test(STORE, f"explore:{ACTIONS},backup")))
+    assert [item for item in items if item.endswith(":stop")] == ["backup:stop"]
+
+
 def test_an_earlier_revision_keeps_its_profiles_and_faults():
     earlier = [name for name in PROFILES if name != ACTIONS]
     assert [define_test(seed=seed, revision=4).profile for seed in range(1, 13)] == [*earlier, earlier[0]]
@@ -99,7 +104,8 @@ def test_a_named_action_comes_first_and_none_starves():
 )
 def test_an_episode_is_a_scenario_with_only_the_possible_faults(has_leader, nodes, more):
     faults = {"kill", "compact", "shutdown", "upgrade", *more.split()}
-    situation = Situation(node_names(nodes), has_leader, True, faults, custom=["compact", "excluded"])
+    custom = ["compact", "excluded"]
+    situation = Situation(node_names(nodes), has_leader, True, faults, custom=custom, custom_with_stop=custom)
     episodes = Episodes(situation, Random(1), 30, {})
     for action in list_items(situation) * 5:
         aimed = episodes.draw(ACTIONS, Aim("kill", ".", (), 0, action=action))
@@ -118,6 +124,11 @@ def test_an_episode_is_a_scenario_with_only_the_possible_faults(has_leader, node
         ["start shutdown in the background", "start transfer in the background"],
         ["start shutdown in the background", "start upgrade"],
         ["start upgrade in the background", "start kill", "stop upgrade"],
+        ["begin to stop backup"],
+        ["start backup", "begin to stop backup"],
+        ["start membership in the background", "begin to stop membership"],
+        ["start backup in the background", "start kill", "begin to stop backup"],
+        ["start backup in the background", "begin to stop backup", "begin to stop backup"],
         ["end workload", "wait up to 1s for an update"],
     ],
 )
