@@ -87,7 +87,7 @@ class Convergence:
 async def wait_without_audit(session: Session, driver: Driver, clients: NodeClients, keys: Sequence[Key]) -> bool:
     """Let every client read the keys of a custom workload until that would pass, for up to `convergence_s`.
 
-    Returns whether the round can do without final reads.
+    Returns whether the final reads can be left to the last phase.
     """
     invocations = (event for event in session.list_audited_events() if event.type == "invoke")
     if not any(event.f == "read" and event.value is None for event in invocations):
