@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.crash_recorder import Crash
-from splitbrain.harness.safety.untrusted import node_files
-from splitbrain.harness.stored_runs.run import read_json
+from splitbrain.harness.safety import untrusted
+from splitbrain.harness.safety.archives import find_archive_problem
+from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.untrusted import BadRecord, node_files
+
+__all__ = ["find_archive_problem", "list_damaged_records", "locate_archive", "locate_record", "read_crashes"]
 
 _MAX_CRASHES = 100
 
@@ -24,12 +28,43 @@ def locate_archive(run: Path, crash: Crash) -> Path:
 
 def read_crashes(run: Path) -> list[Crash]:
     """Return the crashes in the order of time. Each without `no_data` has an archive that is a regular file."""
-    return sorted(_read_records(run), key=lambda crash: crash.time)
-
-
-def _read_records(run: Path) -> Iterator[Crash]:
     archives = node_files(run, "crash-*.tar.gz")
-    for path in node_files(run, "crash-*.json")[:_MAX_CRASHES]:
-        if (crash := read_json(path, Crash)) is not None and locate_record(run, crash) == path:
-            is_missing = crash.no_data is None and locate_archive(run, crash) not in archives
-            yield replace(crash, no_data="the archive has been deleted") if is_missing else crash
+    crashes = []
+    for path in _list_records(run)[:_MAX_CRASHES]:
+        with suppress(BadRecord):  # `list_damaged_records` names it
+            crash = _load_record(run, path)
+            if crash.no_data is None and locate_archive(run, crash) not in archives:
+                crash = replace(crash, no_data=f"{locate_archive(Path(), crash)} has been deleted")
+            crashes.append(crash)
+    return sorted(crashes, key=lambda crash: crash.time)
+
+
+def list_damaged_records(run: Path) -> list[str]:
+    """Return a sentence for each record or archive that `read_crashes` leaves out. The caller must escape it."""
+    records = _list_records(run)
+    reasons = {}
+    for path in records[:_MAX_CRASHES]:
+        try:
+            _load_record(run, path)
+        except BadRecord as error:
+            reasons[path] = f"it is damaged ({error.reason})"
+    if len(records) > _MAX_CRASHES:
+        reasons[records[_MAX_CRASHES]] = f"only the first {_MAX_CRASHES} of {len(records):,} records are read"
+    for path in node_files(run, "crash-*.tar.gz")[:_MAX_CRASHES]:
+        record = path.with_name(path.name.removesuffix(".tar.gz") + ".json")
+        if record not in records:
+            reasons[path] = f"its record {short(record.name)} is missing"
+    return [f"{short(str(path.relative_to(run)))} is left out: {reason}." for path, reason in reasons.items()]
+
+
+def _list_records(run: Path) -> list[Path]:
+    return sorted(run.glob("*/crash-*.json"))
+
+
+def _load_record(run: Path, path: Path) -> Crash:
+    if path.parent.is_symlink():
+        raise BadRecord(path, "its directory is a symbolic link")
+    crash = untrusted.load(path, Crash)
+    if locate_record(run, crash) != path:
+        raise BadRecord(path, "it describes another crash")
+    return crash

@@ -175,7 +175,7 @@ class Daemon:
         """Copy the newest tree to a tar file. Return why that was not possible, which is no failure of the layer."""
         with self._lock:
             try:
-                crash_data.write_archive(Path(target), list_entries(self._disk))
+                crash_data.write_archive(Path(target), self._path, list_entries(self._disk))
             except OSError as error:
                 return str(error)
         return None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import shutil
 import stat
@@ -10,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from ..crash_data import Entry
+from ..crash_data import Entry, read_extended_attributes
 from .backing_store import STORE_NAME, BackingStore, find_extents
 from .disk import VolatileDisk
 from .file import File
@@ -54,7 +53,8 @@ def export_disk(disk: VolatileDisk) -> None:
 def list_entries(disk: VolatileDisk) -> Iterator[Entry]:
     """Yield the newest tree for an archive. Reading the mount would be slow, and count as the node's reads."""
     for path, inode in ((b"", disk.root), *disk.root.walk()):
-        entry = Entry(path, inode.attributes.mode, inode.modified_ns)
+        extended = tuple(inode.attributes.extended.items())
+        entry = Entry(path, inode.attributes.mode, inode.modified_ns, extended=extended, inode=inode.number)
         if isinstance(inode, File):
             yield entry._replace(content=disk.store.find_descriptor(inode.number))
         elif isinstance(inode, SymbolicLink):
@@ -100,14 +100,7 @@ def _load_inode(disk: VolatileDisk, path: bytes, status: os.stat_result) -> Inod
 
 def _read_attributes(path: bytes) -> Attributes:
     status = os.lstat(path)
-    try:
-        names = [os.fsencode(name) for name in os.listxattr(path, follow_symlinks=False) if name.startswith("user.")]
-    except OSError as error:
-        if error.errno != errno.EOPNOTSUPP:
-            raise
-        names = []
-    extended = {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
-    return Attributes(status.st_mode, status.st_uid, status.st_gid, extended)
+    return Attributes(status.st_mode, status.st_uid, status.st_gid, read_extended_attributes(path))
 
 
 def _export_inode(store: BackingStore, inode: Inode, path: bytes) -> None:

@@ -74,7 +74,6 @@ from splitbrain.harness.report.text import describe_subject, label_check, meanin
 from splitbrain.harness.safety.escape import shell, short
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
 from splitbrain.harness.store import DEFINITION, HISTORY, RESULTS, SUMMARY
-from splitbrain.harness.stored_runs.crash_files import read_crashes
 from splitbrain.harness.stored_runs.files import load_row
 from splitbrain.harness.stored_runs.logs import find_cited_line
 from splitbrain.harness.stored_runs.run import (
@@ -318,7 +317,7 @@ def _render_events(
     if results is not None and results.verdict is Verdict.VALID:
         return ""
     excerpt = select_excerpt(run, signature, violation.end_ms / 1000 if violation and violation.end_ms else math.inf)
-    return render_timeline(excerpt, run) + (render_crashes(read_crashes(run), results) if results else "")
+    return render_timeline(excerpt, run) + (render_crashes(run, results) if results else "")
 
 
 def _read_samples_by_node(directory: Path) -> dict[str, list[StatusSample]]:

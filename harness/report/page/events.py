@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.harness.environments.crash_recorder import Crash
@@ -11,7 +10,12 @@ from splitbrain.harness.report.crash_text import describe_crash, describe_limits
 from splitbrain.harness.report.html import escape_html
 from splitbrain.harness.report.page.document import encode_json
 from splitbrain.harness.safety.escape import shell
-from splitbrain.harness.stored_runs.crash_files import locate_archive
+from splitbrain.harness.stored_runs.crash_files import (
+    find_archive_problem,
+    list_damaged_records,
+    locate_archive,
+    read_crashes,
+)
 from splitbrain.harness.stored_runs.run import SavedResults
 from splitbrain.harness.timeline.entry import TimelineEntry
 from splitbrain.harness.timeline.excerpt import Excerpt
@@ -51,11 +55,11 @@ def _render_row(classes: str, _node: str, *cells: str) -> str:
     return f'<div class="{classes}">{" ".join(f"<span>{escape_html(cell)}</span>" for cell in cells)}</div>'
 
 
-def render_crashes(crashes: Sequence[Crash], results: SavedResults) -> str:
+def render_crashes(run: Path, results: SavedResults) -> str:
     """Return the section with the file operations before each crash, the latest first and open."""
     parts: list[str] = []
-    for crash in reversed(crashes):
-        notes = [] if crash.no_data else [f"Its data before recovery is in {locate_archive(Path(), crash)}."]
+    for crash in reversed(read_crashes(run)):
+        notes = [] if crash.no_data else [_describe_archive(run, crash)]
         lines = "\n".join(
             f"<mark>{escape_html(line)}</mark>" if is_marked else escape_html(line)
             for line, is_marked in format_operations(crash)
@@ -65,4 +69,12 @@ def render_crashes(crashes: Sequence[Crash], results: SavedResults) -> str:
             f'<p class="note">{escape_html(" ".join([*notes, *describe_limits(crash)]))}</p>',
             f'<pre class="operations" tabindex="0">{lines}</pre></details>' if lines else "</details>",
         ]
+    parts += [f'<p class="note">{escape_html(sentence)}</p>' for sentence in list_damaged_records(run)]
     return f'<section class="evidence"><h2>The disk at the crashes</h2>{"".join(parts)}</section>' if parts else ""
+
+
+def _describe_archive(run: Path, crash: Crash) -> str:
+    sentence = f"Its data before recovery is in {locate_archive(Path(), crash)}."
+    if problem := find_archive_problem(locate_archive(run, crash)):
+        sentence += f" That archive is not safe to use: {problem}."
+    return sentence
