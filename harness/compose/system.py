@@ -19,11 +19,13 @@ from splitbrain.harness.compose import guard
 from splitbrain.harness.compose.expansion import name_replicas
 from splitbrain.harness.compose.project import SECTION, Project
 from splitbrain.harness.compose.startup import guess_jobs
+from splitbrain.harness.compose.values import add_project_values
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import NodeLocation
 from splitbrain.harness.nodes.timeouts import Timeouts
 from splitbrain.harness.safety.escape import short
+from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.safety.untrusted import WORD
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.names import join_compose_files, split_compose_files
@@ -101,6 +103,10 @@ class ComposeSystem(System):
             return ""
         contents = [file.read_bytes() for file in cls.project.files]
         return repr((*contents, cls.project.find_variables()))
+
+    def add_deployed_values(self, inventory: Inventory) -> None:
+        if self.project is not None:
+            add_project_values(self.project, inventory)
 
     def command(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Sequence[str]:
         """Return what replaces the service's `command`; an empty list to keep it."""

@@ -27,18 +27,20 @@ _MIN_LENGTH = 8
 _MIN_SECRET_LENGTH = 4
 _MIN_WORD_LENGTH = 12
 
-_MAX_LENGTH = 10_000
+MAX_OCCURRENCE_BYTES = 10_000
 _SECRET_NAME = r"(?i)pass|pw|secret|token|key|auth|cred|pin"
 """Found in names such as `DB_PASSWORD` and `apiKey`."""
 
 
-class Occurrence(msgspec.Struct, frozen=True):
+class Occurrence(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first place in a log, such as `n1/node.log`, that has a variable's value."""
 
     name: str
     log: str
     offset: Count
-    length: Annotated[int, msgspec.Meta(ge=1, le=_MAX_LENGTH)]
+    length: Annotated[int, msgspec.Meta(ge=1, le=MAX_OCCURRENCE_BYTES)]
+    checksum: Count | None = None
+    """For `results.json`, whose layout is not fixed: the CRC-32 of the string to which the offset refers."""
 
 
 def is_secret(name: str) -> bool:
@@ -84,7 +86,8 @@ def _build_pattern(value: str) -> str:
 
 def find_occurrences(run: Path, logs: Iterable[Path], variables: Iterable[Variable]) -> Iterator[Occurrence]:
     missing = {
-        spelling.encode(errors="replace")[:_MAX_LENGTH]: name for spelling, name in _list_spellings(variables).items()
+        spelling.encode(errors="replace")[:MAX_OCCURRENCE_BYTES]: name
+        for spelling, name in _list_spellings(variables).items()
     }
     for log in logs:
         with suppress(BadRecord):

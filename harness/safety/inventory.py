@@ -1,0 +1,193 @@
+"""Collect the values that a bug report must not show, with their parts, and give each variable a name of its own."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
+
+from splitbrain.harness.safety.derive import CREDENTIAL_KEY, DECODINGS, Credential, derive, find_credentials
+from splitbrain.harness.safety.matching import Matcher, Value
+from splitbrain.harness.safety.secrecy import (
+    COMMON_WORDS,
+    MIN_LENGTH,
+    MIN_SECRET_LENGTH,
+    Secrecy,
+    is_incidental,
+    is_secret,
+    is_setting,
+    judge_variable,
+    looks_random,
+)
+
+Variable = tuple[str, str]
+"""A name and a value."""
+
+_RESERVED_NAMES = ("REPORT", "NEWLINE")
+"""The script of a report sets these."""
+_CODE_SUFFIXES = (".py", ".lua", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".go", ".rs", ".java", ".c", ".exs")
+_PLACEHOLDER = r"\$[A-Z_\d]+|\$[a-z_]+|\$[({].*|.*\{[\w.\[\]'\"()!]*\}.*|\{\{.*|%(?:\(\w+\))?s|<\w+>|\*+"
+"""What stands for a credential in a script or a template, such as `$PASSWORD`, `{self.password}` or `%s`."""
+
+
+class Inventory:
+    """Add the sources from the outside in: a value that the adapter took from the shell then has the shell's name."""
+
+    def __init__(self) -> None:
+        self.values: list[Value] = []
+        self._public = set(COMMON_WORDS)
+        self._texts_by_name = {**os.environ, **dict.fromkeys(_RESERVED_NAMES, "")}
+
+    def select(self, *secrecies: Secrecy) -> list[Value]:
+        return [value for value in self.values if value.secrecy in secrecies]
+
+    def choose_name(self, wish: str, text: str) -> str:
+        """Return a name for a shell variable that has no other value, neither here nor in the user's shell."""
+        stem = re.sub(r"\W|^(?=\d)|^$", "_", wish, flags=re.ASCII)
+        name = stem
+        number = 1
+        while self._texts_by_name.setdefault(name, text) != text:
+            number += 1
+            name = f"{stem}_{number}"
+        return name
+
+    def judge_stored(self, name: str, text: str) -> Value | None:
+        """Return a value that a run has noted, without adding it; None if it can be shown."""
+        secrecy = judge_variable(name, text)
+        return self._review(Value(name, text, secrecy)) if secrecy else None
+
+    def add_public_words(self, words: Iterable[str]) -> None:
+        """Add words that a report shows in any case, such as the names of the system and its nodes."""
+        self._public.update(map(str.lower, words))
+        self.values = [value for value in map(self._review, self.values) if value is not None]
+
+    def add_variables(self, variables: Iterable[Variable]) -> None:
+        """Add values that are kept outside the code, such as those of the shell."""
+        # Of two variables with the same value, the first one names it.
+        for name, text in sorted(variables, key=lambda variable: not is_secret(*variable)):
+            secrecy = judge_variable(name, text)
+            if secrecy is not Secrecy.CERTAIN and any(map(_is_plausible, find_credentials(text))):
+                secrecy = Secrecy.POSSIBLE
+            if secrecy is not None:
+                self._add(name, text, secrecy)
+
+    def add_secret(self, name: str, text: str) -> None:
+        """Add a value that is declared to be a secret."""
+        # A run stores only the name, which therefore has to say so.
+        self._add(name if is_secret(name, text) else f"{name}_SECRET", text, Secrecy.CERTAIN)
+
+    def add_setting(self, name: str, text: str) -> None:
+        """Add what is secret in a value that is written in the code, or computed by it."""
+        if is_secret(name, text) and "://" not in text:
+            if not _is_filler(self._mask_known(text)):
+                self._add(name, text, Secrecy.CERTAIN)
+            return
+        self.add_text(text, prefix=f"{name}_")
+        if not is_incidental(name) and not is_setting(text) and looks_random(self._mask_known(text)):
+            self._add(name, text, Secrecy.POSSIBLE)
+
+    def add_command(self, words: Sequence[str]) -> None:
+        """Add the credentials in a program's arguments."""
+        for previous, word in pairwise(["", *words]):
+            # Unlike in a text, such a credential reaches to the end of the word, whatever characters it has.
+            option = word if word.startswith("-") else f"{previous}={word}"
+            match = re.fullmatch(rf"(?is)-[\w.-]*?{CREDENTIAL_KEY}=(?P<value>.+)", option)
+            if match:
+                self._add_credentials(option, [Credential(match.start("value"), match["value"], match["key"])])
+            else:
+                self.add_text(f"{previous} {word}" if previous.startswith("-") else word)
+
+    def add_file(self, name: str, text: str) -> None:
+        """Add the credentials in a configuration file or a program, or all of a file that holds only a secret."""
+        base_name = os.path.basename(name)
+        if name.endswith(_CODE_SUFFIXES):
+            self._add_credentials(text, [each for each in find_credentials(text) if _is_literal(each, text)])
+            return
+        self.add_text(text)
+        is_single_secret = len(text.split()) == 1 and is_secret(base_name.removesuffix("file"), text)
+        if (is_single_secret or "PRIVATE KEY-----" in text) and not _is_filler(self._mask_known(text)):
+            self.add_secret(base_name.upper(), text.strip())
+
+    def add_text(self, text: str, prefix: str = "") -> None:
+        """Add the credentials in a text. Their names begin with the prefix."""
+        self._add_credentials(text, find_credentials(text), prefix)
+
+    def _add_credentials(self, text: str, credentials: Sequence[Credential], prefix: str = "") -> None:
+        if not credentials:
+            return
+        masked = self._mask_known(text)
+        for credential in filter(_is_plausible, credentials):
+            unknown = masked[credential.start : credential.start + len(credential.text)]
+            if not _is_filler(unknown):
+                self._add(prefix + credential.key.upper(), credential.text, Secrecy.CERTAIN, is_escaped=True)
+
+    def _mask_known(self, text: str) -> str:
+        """Return the text with NUL for each character of the values that are hidden already."""
+        characters = list(text)
+        for match in Matcher(self.select(Secrecy.POSSIBLE, Secrecy.CERTAIN)).find_all(text):
+            if match.is_complete:
+                characters[match.start : match.end] = "\0" * (match.end - match.start)
+        return "".join(characters)
+
+    def _add(self, name: str, text: str, secrecy: Secrecy, *, is_escaped: bool = False) -> None:
+        if self._is_known(text, secrecy):
+            return
+        variable = Value(self.choose_name(name, text), text, secrecy)
+        parts = list(_list_parts(variable))
+        if is_escaped:
+            parts += _list_decoded(variable)
+        for value in map(self._review, [variable, *parts]):
+            if value is not None and not self._is_known(value.text, value.secrecy):
+                self.values.append(value)
+
+    def _review(self, value: Value) -> Value | None:
+        """Return the value with the secrecy that its text allows; None if to replace it would only garble a report."""
+        text = value.text.strip()
+        is_public = text.lower() in self._public
+        if value.secrecy in (Secrecy.PERSONAL, Secrecy.POSSIBLE):
+            return None if is_public or len(text) < MIN_LENGTH else value
+        if len(text) < MIN_SECRET_LENGTH:
+            return None
+        return value._replace(secrecy=Secrecy.WORD) if is_public else value
+
+    def _is_known(self, text: str, secrecy: Secrecy) -> bool:
+        return any(value.text == text and value.secrecy is secrecy for value in self.values)
+
+
+def _list_parts(variable: Value) -> Iterator[Value]:
+    """Yield what a program may print or pass on by itself: the lines of a value, and the credentials in it."""
+    for index, line in enumerate(variable.text.splitlines()):
+        if line.strip() != variable.text.strip():
+            yield Value(variable.name, line, variable.secrecy, variable, (f"line:{index}",))
+
+    credentials = enumerate(find_credentials(variable.text))
+    steps = [f"credential:{index}" for index, credential in credentials if _is_plausible(credential)]
+    has_user = re.fullmatch(r"[a-z][a-z\d_.-]+[:/][^/].*", variable.text)  # `app:VALUE` or `app/VALUE`
+    if has_user and variable.secrecy is Secrecy.CERTAIN:
+        steps.append("after-user")
+    for step in steps:
+        part = Value(f"{variable.name}_PASSWORD", derive(variable.text, [step]), Secrecy.CERTAIN, variable, (step,))
+        yield part
+        yield from _list_decoded(part)
+
+
+def _list_decoded(value: Value) -> Iterator[Value]:
+    for step, decode in DECODINGS.items():
+        yield Value(value.name, decode(value.text), value.secrecy, value.variable, (*value.steps, step))
+
+
+def _is_plausible(credential: Credential) -> bool:
+    return not is_setting(credential.text) and not re.fullmatch(_PLACEHOLDER, credential.text)
+
+
+def _is_literal(credential: Credential, code: str) -> bool:
+    """Return whether a credential in a program is text, unlike that in `token = self.next_token`."""
+    before = code[code.rfind("\n", 0, credential.start) + 1 : credential.start]
+    is_in_string = before.count('"') % 2 == 1 or before.count("'") % 2 == 1
+    return is_in_string and credential.text == credential.text.strip()
+
+
+def _is_filler(masked: str) -> bool:
+    """Return whether a text has a known secret, and besides only the likes of `Bearer ` or `admin:`."""
+    return "\0" in masked and re.fullmatch(r"(?:[\w.-]{1,20}[ :/=])?\W*", masked) is not None

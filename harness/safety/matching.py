@@ -1,0 +1,113 @@
+"""Find many values in a text at once, and tell their occurrences from coincidences."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from splitbrain.harness.safety.secrecy import MIN_LENGTH, Secrecy, looks_random
+from splitbrain.harness.safety.spellings import Finder, Span, list_encodings
+
+_MIN_ENCODED_LENGTH = 6
+_MIN_FRAGMENT_LENGTH = 10
+_CUT = r"(?:[\\%&][\w#\\]{0,5}|\ufffd)? ?(?:\.\.\.|…)"
+"""What follows a text that was cut off, perhaps within an escape: `...` or `%2...`."""
+_BOUNDARY = r"(?:\A|[^A-Za-z0-9]|\\[a-z]|(?:%|%25|\\x|\\u00)[0-9A-Fa-f]{2}|\[[\d;]*m|-[a-z])\Z"
+"""What may precede a word: `=`, an escape such as `%3D`, a colour such as `[1m`, or an option such as `-p`."""
+_CONTEXT_LENGTH = 12
+
+
+class Value(NamedTuple):
+    """A text to keep out of reports. If it is a part of the variable `whole`, then `steps` derive it from that."""
+
+    name: str
+    text: str
+    secrecy: Secrecy
+    whole: Value | None = None
+    steps: tuple[str, ...] = ()
+
+    @property
+    def variable(self) -> Value:
+        return self.whole or self
+
+
+class Match(NamedTuple):
+    start: int
+    end: int
+    value: Value
+    is_complete: bool
+
+
+class Matcher:
+    """Of values that match at the same place, the earlier one comes first."""
+
+    def __init__(self, values: Iterable[Value]) -> None:
+        self._ranks = {value: rank for rank, value in enumerate(values)}
+        self._by_anchor: dict[str, list[tuple[Finder, Value]]] = defaultdict(list)
+        for value in self._ranks:
+            for finder in _create_finders(value):
+                self._by_anchor[finder.anchor].append((finder, value))
+
+    def find_all(self, text: str) -> list[Match]:
+        """Return the matches from left to right, including those of complete values within others."""
+        matches = set()
+        for anchor in [anchor for anchor in self._by_anchor if anchor in text]:
+            for finder, value in self._by_anchor[anchor]:
+                for span in finder.find(text):
+                    is_complete = span.part == finder.value
+                    is_match = _stands_out(text, span) if is_complete else _is_remnant(text, span, value)
+                    if is_match:
+                        matches.add(Match(span.start, span.end, value, is_complete))
+
+        kept = []
+        covered_until = 0
+        for match in sorted(matches, key=self._order):
+            if match.is_complete or match.end > covered_until:
+                kept.append(match)
+                covered_until = max(covered_until, match.end)
+        return kept
+
+    def find(self, text: str) -> list[Match]:
+        """Return the matches that are not within another. They may still overlap."""
+        outermost: list[Match] = []
+        for match in self.find_all(text):
+            if not outermost or match.end > outermost[-1].end:
+                outermost.append(match)
+        return outermost
+
+    def _order(self, match: Match) -> tuple[int, ...]:
+        return match.start, -match.end, not match.is_complete, self._ranks[match.value]
+
+
+def _create_finders(value: Value) -> list[Finder]:
+    text = value.text.strip()
+    finders = [Finder(text)]
+    if value.secrecy is Secrecy.CERTAIN:
+        finders.append(Finder(text, from_end=True))
+    if value.secrecy is not Secrecy.PERSONAL:
+        encodings = [each for each in list_encodings(text) if len(each) >= _MIN_ENCODED_LENGTH and each != text]
+        finders += map(Finder, encodings)
+    return finders
+
+
+def _stands_out(text: str, span: Span) -> bool:
+    """A short number or word must stand alone: `4711` is in `pin=4711`, but not in `47110`."""
+    if len(span.part) >= MIN_LENGTH or not re.fullmatch(r"\d+|[A-Z]?[a-z]+", span.part):
+        return True
+    before = text[max(0, span.start - _CONTEXT_LENGTH) : span.start]
+    after = text[span.end : span.end + 1]
+    return re.search(_BOUNDARY, before) is not None and not re.match("[A-Za-z0-9]", after)
+
+
+def _is_remnant(text: str, span: Span, value: Value) -> bool:
+    """Return whether a part of the value is what a cut has left of it."""
+    after = text[span.end : span.end + _CONTEXT_LENGTH]
+    # The value itself may continue with a dot, which then belongs to the span.
+    if span.part.endswith("."):
+        after = f".{after}"
+    is_marked = bool(re.match(_CUT, after)) or text.endswith("...", 0, span.start)
+    if value.secrecy is not Secrecy.CERTAIN:
+        return is_marked and len(span.part) >= MIN_LENGTH
+    return is_marked or (len(span.part) >= _MIN_FRAGMENT_LENGTH and looks_random(span.part))

@@ -1,0 +1,93 @@
+"""Gather the values that a system's nodes get and that may be secret, from the shell and from the adapter."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol, runtime_checkable
+
+from splitbrain.harness.errors import UsageError
+from splitbrain.harness.nodes.location import to_argv
+from splitbrain.harness.safety.inventory import Inventory
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.commands import ask_adapter
+from splitbrain.harness.systems.description import NodeDescription, list_variables
+
+
+@runtime_checkable
+class HasDeployedValues(Protocol):
+    """An adapter whose nodes also get values from the files of a deployment."""
+
+    def add_deployed_values(self, inventory: Inventory) -> None: ...
+
+
+def _gather_outer_values(system: System, public: Iterable[str]) -> Inventory:
+    """Return the values of the shell, the deployment and the settings. `public` are words that reports show."""
+    product_words = re.findall("[A-Za-z]+", " ".join([system.name, system.image or "", *system.packages]))
+    inventory = Inventory()
+    inventory.add_public_words([*public, *product_words])
+    inventory.add_variables(sorted(os.environ.items()))
+    if isinstance(system, HasDeployedValues):
+        system.add_deployed_values(inventory)
+    for name, value in system.tuning.items():
+        inventory.add_command([f"--{name}={value}"])
+    return inventory
+
+
+def gather_run_values(system: System, names: Sequence[str], run: Path) -> Inventory:
+    """Return the values that may be gone once the run is over.
+
+    The adapter is not asked for commands and files, because it might then write to the directories of the run's nodes.
+    """
+    inventory = _gather_outer_values(system, names)
+    for name, value in list_variables(system, names, run):
+        _add_variable(inventory, name, value, run)
+    return inventory
+
+
+def gather_values(system: System, nodes: Sequence[NodeDescription]) -> Inventory:
+    """Return the values of all sources. Raises `UsageError` if the adapter cannot list a node's variables."""
+    commands = [command for node in nodes for command in _list_commands(system, node) if command]
+    programs = [os.path.basename(command[0]) for command in commands]
+    inventory = _gather_outer_values(system, [*programs, *(node.location.name for node in nodes)])
+
+    for node in nodes:
+        root = Path(node.location.directory).parent
+        for name, value in node.read_variables().items():
+            _add_variable(inventory, name, str(value), root)
+    for command in commands:
+        inventory.add_command(command)
+    for node in nodes:
+        with suppress(UsageError):
+            for name, text in node.read_files().items():
+                inventory.add_file(name, text)
+
+    # The adapter's code may have a password that only its client uses.
+    with suppress(OSError, TypeError):  # not every class has a file
+        source = Path(inspect.getfile(type(system)))
+        inventory.add_file(source.name, source.read_text(encoding="utf-8", errors="replace"))
+    return inventory
+
+
+def _add_variable(inventory: Inventory, name: str, value: str, root: Path) -> None:
+    if f"{root}/" in value:  # the path of a node's file may look random, or have a name such as `TLS_KEY`
+        inventory.add_text(value, prefix=f"{name}_")
+    else:
+        inventory.add_setting(name, value)
+
+
+def _list_commands(system: System, node: NodeDescription) -> list[list[str]]:
+    """Return the commands that the adapter has for the node. Whoever needs a missing one reports the error."""
+    commands = []
+    with suppress(UsageError):
+        commands += node.read_setup_commands()
+    with suppress(UsageError):
+        commands += node.read_start_commands().values()
+        commands += node.read_upgraded_commands().values()
+    with suppress(UsageError, TypeError):
+        commands.append(to_argv(ask_adapter(system, "read_command", node.location, 0)))
+    return commands
