@@ -56,6 +56,8 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
 
     name: ClassVar[str]
     about: ClassVar[About]
+    effects: ClassVar[Mapping[str, str]] = {}
+    """What each kind does, in words for a reader who does not know splitbrain. `about.does` covers all kinds."""
     capability: ClassVar[Capability]
     """The capability that the environment must have."""
     capability_by_kind: ClassVar[Mapping[str, Capability]] = {}
@@ -151,6 +153,11 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
         """Build an injection from the `resolved` value of a history, a schedule or the undo log."""
         return msgspec.convert(resolved, cls.injection)
+
+    @classmethod
+    def reword(cls, description: str) -> str:
+        """Return the description of an injection for people. The text in histories cannot change."""
+        return description
 
     @classmethod
     def capabilities(cls) -> Mapping[str, Capability]:

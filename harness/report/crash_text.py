@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from splitbrain.harness.agent.disk_layer.operations import DURABLE, MAX_OPERATIONS
+from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.crash_recorder import Crash, FileOperation
-from splitbrain.harness.report.evidence import describe_evidence
+from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.impact import FaultRow
+from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.stored_runs.run import SavedResults
 from splitbrain.harness.timeline.crash_choice import list_causes
@@ -12,7 +15,7 @@ from splitbrain.harness.timeline.crash_choice import list_causes
 
 def describe_crash(crash: Crash, results: SavedResults) -> str:
     """Return which node it was, when, and what had happened to it."""
-    causes = [f"{row.fault}: {row.resolved} ({describe_evidence(row)})" for row in list_causes(crash, results)]
+    causes = [_describe_cause(row, crash.node) for row in list_causes(crash, results)]
     if crash.has_exited:
         causes.append("it had exited by itself")
     text = f"{crash.node} as it was at {crash.time:.3f} s"
@@ -21,11 +24,22 @@ def describe_crash(crash: Crash, results: SavedResults) -> str:
     return short(text, 1000)
 
 
+def _describe_cause(row: FaultRow, node: str) -> str:
+    """Name the fault, with its evidence only if that says what became of the node's data."""
+    fault = fault_type(row.fault)
+    text = f"{row.fault}: {fault.reword(row.resolved)}"
+    if loss := read_losses(row).get(node):
+        return f"a power failure in which it lost {loss.summarize()} ({text})"
+    if fault.loses_data or fault.capability is Capability.DISK:
+        return f"{text} ({describe_evidence(row)})"
+    return text
+
+
 def describe_limits(crash: Crash) -> list[str]:
     """Return a sentence for each thing that was not kept."""
     notes = [f"Its data was not kept: {short(crash.no_data)}."] if crash.no_data else []
     if crash.operations is None:
-        notes.append("File operations are recorded only on real nodes with the disk layer, as for disk faults.")
+        notes.append("Its file operations were not recorded: that takes a test with disk faults on real processes.")
     if crash.earlier_operations:
         notes.append(f"Earlier file operations that were not kept: {crash.earlier_operations:,}.")
     if crash.left_out:

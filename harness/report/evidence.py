@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import Count
@@ -35,6 +36,11 @@ class _ClockReads(Struct, frozen=True):
     monotonic: Count
 
 
+class _Probes(Struct, frozen=True):
+    heard_before: Count
+    heard: Count
+
+
 def _describe_loss(record: object) -> str | None:
     loss = convert_or_none(record, Loss)
     return None if loss is None else loss.summarize()
@@ -51,12 +57,12 @@ def _describe_clock_reads(record: object) -> str | None:
 
 
 def _describe_process(record: object) -> str | None:
-    return f"(pid {record})" if type(record) is int else None
+    return f"pid {record}" if type(record) is int else None
 
 
 def _describe_side(record: object) -> str | None:
     nodes = convert_or_none(record, list[str])
-    return None if nodes is None else f"(beside {', '.join(nodes)})"
+    return None if nodes is None else f"beside {', '.join(nodes)}"
 
 
 _PROCESS_RECORDS = {
@@ -77,26 +83,76 @@ _DESCRIBE_RECORD: Mapping[tuple[str, str], Callable[[object], str | None]] = {
 """By fault and measurement, the function that describes one node's record, or returns None if it is malformed."""
 
 
+_LABELS = {
+    "agreed": "the leader agreed to hand over to",
+    "applied": "log entries applied by",
+    "delayed": "syncs delayed on",
+    "failed": "disk operations failed on",
+    "free_bytes": "bytes free on",
+    "held": "unsynced writes on",
+    "helper_packets_dropped": "packets of helpers dropped at",
+    "killed_after_s": "seconds until it had to be killed, for",
+    "lost": "unsynced data lost on",
+    "megabytes": "megabytes allocated beside",
+    "members_after": "members afterwards",
+    "misread": "corrupted reads on",
+    "off_ms": "clock error in milliseconds on",
+    "rate": "clock speed on",
+    "read": "last time read by",
+    "reads": "clock readings by",
+    "refused": "writes refused on",
+    "returned": "result on",
+    "still_served_by": "processes that still serve",
+    "stopped_share": "share of the time stopped, for",
+    "syncs_interrupted": "syncs interrupted on",
+    "throttled_ms": "milliseconds throttled on",
+    "unseen": "no evidence for",
+    "writes": "writes on",
+    "writes_after_misread": "writes after a corrupted read on",
+    **{
+        f"packets_{effect}": f"packets {effect} at"
+        for effect in ("delayed", "dropped", "duplicated", "reordered", "replayed")
+    },
+}
+"""The words that precede the nodes of a measurement, unless its name reads well there, as `killed` does."""
+
+
+def is_custom_fault(fault: FaultRow) -> bool:
+    """Return whether an adapter defined the fault. It may have the name of a built-in one, but not its evidence."""
+    return fault.fault not in FAULTS or "returned" in (fault.evidence or {})
+
+
 def describe_evidence(fault: FaultRow) -> str:
-    """Return the fault's evidence, such as `writes n1 412; lost n1 8,192 bytes in 2 files`, or `none`."""
-    measurements = dict(fault.evidence or {})
-    for name, records in measurements.items():
-        describe = _DESCRIBE_RECORD.get((fault.fault, name))
-        if describe is not None and isinstance(records, dict):
-            measurements[name] = {node: describe(record) or _format_value(record) for node, record in records.items()}
-    return _format_value(measurements or "none")
+    """Return the fault's evidence, such as `writes on n1 (412); unsynced data lost on n1 (nothing)`, or `none`."""
+    measurements = fault.evidence or {}
+    parts = [_describe_measurement(fault.fault, name, value) for name, value in measurements.items() if value != {}]
+    return "; ".join(short(part, _MAX_MEASUREMENT_LENGTH) for part in parts) or "none"
+
+
+def _describe_measurement(fault: str, name: str, records: object) -> str:
+    if probes := convert_or_none(records, _Probes):
+        return f"test packets crossed {probes.heard_before} of the cut links before, and {probes.heard} meanwhile"
+    label = _LABELS.get(name, name.replace("_", " "))
+    if not isinstance(records, dict):
+        return f"{label} {_format_value(records)}"
+    describe = _DESCRIBE_RECORD.get((fault, name), _format_value)
+    nodes = []
+    for node, record in records.items():
+        text = describe(record) or _format_value(record)
+        nodes.append(node if record is True else f"{node} ({text})")
+    return f"{label} {', '.join(nodes)}"
 
 
 def _format_value(value: object) -> str:
-    """Return a JSON value without its punctuation: `packets_dropped n1 25, n2 31; heard 0`. Long parts are cut off."""
+    """Return a JSON value without its punctuation, such as `revision 25, freed bytes 31`."""
     if isinstance(value, float):
         low, high = _PLAIN_FLOATS
         return f"{value:.0f}" if low <= abs(value) < high else f"{value:g}"
-    if not isinstance(value, dict):
-        return str(value)
-    nested = any(isinstance(inner, dict) for inner in value.values())
-    parts = (f"{key} {_format_value(inner)}" for key, inner in value.items() if inner != {})
-    return ("; " if nested else ", ").join(short(part, _MAX_MEASUREMENT_LENGTH) for part in parts)
+    if isinstance(value, dict):
+        return ", ".join(f"{key.replace('_', ' ')} {_format_value(inner)}" for key, inner in value.items())
+    if isinstance(value, list | tuple):
+        return ", ".join(map(_format_value, value)) or "none"
+    return "none" if value is None else str(value)
 
 
 class LostItem(NamedTuple):

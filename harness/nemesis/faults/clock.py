@@ -100,6 +100,12 @@ class ClockFault(NodeFault, frozen=True, kw_only=True):
     )
     capability = Capability.CLOCK
     capability_by_kind = {"rate": Capability.CLOCK_RATE, "strobe": Capability.CLOCK_RATE}
+    effects = {
+        "offset": "sets the node's clock ahead or back for a while",
+        "step": "makes the node's clock jump ahead or back",
+        "rate": "makes the node's clock run too fast or too slowly",
+        "strobe": "switches the node's clock back and forth between the right time and a wrong one",
+    }
     choices = {"kind": {"offset": 2, "step": 2, "rate": 4, "strobe": 1}, "target": TARGET_WEIGHTS}
     parameters = {
         "offset": time_ms("2s", minimum=-_MAX_OFFSET_MS, maximum=_MAX_OFFSET_MS),

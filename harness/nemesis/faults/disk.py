@@ -282,6 +282,15 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         unproved_hint="the program may not have written or synced anything under node.data meanwhile",
     )
     capability = Capability.DISK
+    effects = {
+        "slow": "makes each fsync take longer",
+        "fail": "makes fsync or writes fail with an I/O error (EIO)",
+        "full": "makes writes that need new space fail, as on a full disk (ENOSPC)",
+        "lose": "is a power failure: the node is killed, loses what it has not synced to disk, and starts again",
+        "torn": "is a power failure in which a random part of what the node has not synced to disk survives",
+        "corrupt": "restarts the node with one bit of its data flipped, and later with that bit restored",
+        "fail-lose": "makes fsync fail (EIO), and then cuts the power, so that unsynced writes may be lost",
+    }
     choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
     parameters = {"delay": time_ms("200ms")}
     text_parameters = {MODEL: "posix", _CALL: "write", _TIMES: "1"}

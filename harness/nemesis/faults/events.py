@@ -278,6 +278,14 @@ class EventFault(Fault, frozen=True, kw_only=True):
         "pause": Capability.PAUSE,
         "replay": Capability.PACKET_REPLAY,
     }
+    effects = {
+        "kill": "kills the node (SIGKILL) right after the named step of Raft",
+        "power": "cuts the node's power right after the named step of Raft, so that unsynced writes may be lost",
+        "sync": "cuts the node's power during an fsync that follows the named step of Raft",
+        "cut": "cuts the node off from the others right after the named step of Raft",
+        "pause": "pauses the node (SIGSTOP) right after the named step of Raft",
+        "replay": "delivers old packets to the node again right after the named step of Raft",
+    }
     choices = {
         "kind": {"kill": 1, "power": 2, "sync": 6, "cut": 2, "pause": 1, "replay": 2},
         "record": {ANY: 1, **dict.fromkeys([*RARE_EVENTS, COMMON_EVENT], 0)},

@@ -162,6 +162,12 @@ class MembershipFault(NodeFault, frozen=True, kw_only=True):
         proof="the cluster has confirmed each change, and the new member is ready",
     )
     capability = Capability.MEMBERSHIP
+    effects = {
+        "remove": "removes a member from the cluster, and later adds a new one in its place",
+        "add": "removes a member from the cluster, and at once adds a new one in its place",
+        "replace": "kills a member and deletes its data, and then replaces it with a new one",
+        "swap": "adds new members and removes as many old ones, in a single change",
+    }
     choices = {
         "kind": {"remove": 1, "add": 1, "replace": 2, "swap": 2},
         "target": {"one": 3, "leader": 3, "former-leader": 1, "behind": 1},

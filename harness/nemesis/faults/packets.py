@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from random import Random
@@ -142,6 +143,14 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         "duplicate": Capability.PACKET_DUPLICATE,
         _REPLAY: Capability.PACKET_REPLAY,
     }
+    effects = {
+        "delay": "delays the packets that the node receives from other nodes",
+        "loss": "drops some of the packets that the node receives from other nodes",
+        "duplicate": "duplicates some of the packets that the node receives from other nodes",
+        "reorder": "changes the order of the packets that the node receives from other nodes",
+        "rate": "limits the bandwidth for the packets that the node receives from other nodes",
+        "replay": "delivers old packets and requests to the node again",
+    }
     choices = {"kind": dict.fromkeys([*_KINDS, _REPLAY], 1), "target": {**TARGET_WEIGHTS, "all": 10}}
     parameters = {
         "delay": time_ms("50ms"),
@@ -204,6 +213,12 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
             "rate_kbit": self.rate,
         }
         return replace(defaults, **{name: size for name, size in overrides.items() if size is not None})
+
+    @classmethod
+    def reword(cls, description: str) -> str:
+        """Put units after their numbers: `delay_ms 50` becomes `delay 50 ms`."""
+        description = re.sub(r"_ms ([\d.e+-]+)", r" \1 ms", description)
+        return re.sub(r"_kbit ([\d.e+-]+)", r" \1 kbit/s", description)
 
     def resolve(self, view: ClusterView, random: Random) -> Injection:
         # The fault could not be proved on a node that no packet reaches. A scenario may heal that link later.

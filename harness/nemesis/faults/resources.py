@@ -100,6 +100,10 @@ class SlowFault(NodeFault, frozen=True, kw_only=True):
     )
     capability = Capability.SLOW
     capability_by_kind = {"quota": Capability.CPU_QUOTA}
+    effects = {
+        "duty": "slows the node down, by stopping and resuming it ten times a second",
+        "quota": "limits the CPU time of the node's container",
+    }
     choices = {"kind": {"duty": 1, "quota": 1}, "target": TARGET_WEIGHTS}
     # Under typical load a node needs 8 ms of CPU in every 100 ms, and its agent needs some to respond.
     parameters = {"share": share("80%", maximum=0.95), "quota": time_ms("5ms", minimum=1)}

@@ -84,12 +84,13 @@ class Period(msgspec.Struct, frozen=True):
 
 class FaultPeriod(Period, frozen=True):
     """The period of a fault, with its request in the syntax of `--nemesis`, its target, and the evidence that it
-    occurred.
+    occurred. `measurements` has the stored names of the evidence. They are not shown, but scripts search for them.
     """
 
     request: str
     target: str
     evidence: str
+    measurements: Sequence[str] = ()
 
 
 class CounterexamplePeriod(Period, frozen=True):

@@ -298,7 +298,7 @@ def _build_fault_period(row: FaultRow) -> FaultPeriod:
     end_ms = None if row.end is None else 1000 * row.end
     evidence = "; ".join(filter(None, [describe_evidence(row), row.trouble, row.lost]))
     asked = row.fault if row.point else row.asked  # `resolved` names the point more legibly than its pattern
-    return FaultPeriod(1000 * row.begin, end_ms, asked, row.resolved, evidence)
+    return FaultPeriod(1000 * row.begin, end_ms, asked, row.resolved, evidence, list(row.evidence or ()))
 
 
 def _find_violation_period(run: Path, results: SavedResults | None, counterexample: Period | None) -> Period | None:

@@ -43,7 +43,7 @@ def test_each_lost_file_and_directory_operation_is_listed(display):
     page, lines = display({"n1": LOSS, "n2": NO_LOSS})
     assert "<tr><td>0.7 s</td><td>n1</td><td>wal/0.wal</td><td>8,192 bytes lost</td></tr>" in page
     assert "<td>rename tmp -&gt; state</td><td>undone</td>" in page
-    summary = "evidence: writes n1 3; lost n1 8,292 bytes in 2 files and 1 directory operation, n2 nothing"
+    summary = "n1 (8,292 bytes in 2 files and 1 directory operation), n2 (nothing)"
     items = ["n1  wal/0.wal: 8,192 bytes lost", "n1  db: 100 bytes lost", "n1  rename tmp -> state: undone"]
     assert "\n".join([summary, *items]) in "\n".join(line.strip() for line in lines)
 
@@ -51,7 +51,7 @@ def test_each_lost_file_and_directory_operation_is_listed(display):
 def test_there_is_no_table_if_nothing_was_lost(display):
     page, _ = display({"n1": NO_LOSS})
     assert "Lost in power failures" not in page
-    assert "lost n1 nothing" in page
+    assert "n1 (nothing)" in page
 
 
 def test_a_file_name_cannot_become_markup_or_a_control_sequence(display):
@@ -88,7 +88,7 @@ def test_items_beyond_the_limit_are_counted_with_those_that_the_evidence_omits()
 def test_a_malformed_record_is_shown_as_it_is_and_hides_no_other(record):
     fault = fault_with({"lost": {"n1": LOSS, "n2": record}})
     assert list(read_losses(fault)) == ["n1"]
-    assert describe_evidence(fault).startswith("lost n1 8,292 bytes")
+    assert "n1 (8,292 bytes" in describe_evidence(fault)
     assert len(describe_evidence(fault)) <= 1000
     assert read_losses(fault_with({"lost": record})).keys() == set()
 
@@ -96,14 +96,16 @@ def test_a_malformed_record_is_shown_as_it_is_and_hides_no_other(record):
 def test_a_custom_fault_may_use_the_same_word():
     fault = fault_with({"lost": {"n1": {"bytes": 5}}}, "mine")
     assert not read_losses(fault)
-    assert describe_evidence(fault) == "lost n1 bytes 5"
+    assert describe_evidence(fault).endswith("n1 (bytes 5)")
 
 
 def test_corruption_and_clock_reads_are_put_into_words():
     corrupt = {"corrupted": {"n1": {"file": "wal/0.wal", "offset": 77}}, "misread": {"n1": 1}}
-    assert describe_evidence(fault_with(corrupt)) == "corrupted n1 wal/0.wal at offset 77; misread n1 1"
+    assert "n1 (wal/0.wal at offset 77)" in describe_evidence(fault_with(corrupt))
     clock = {"off_ms": {"n1": 3600000.2}, "rate": {}, "reads": {"n1": {"wall": 10, "monotonic": 2000}}}
-    assert describe_evidence(fault_with(clock, "clock")) == "off_ms n1 3600000; reads n1 10 wall and 2,000 monotonic"
+    offset, reads = describe_evidence(fault_with(clock, "clock")).split("; ")
+    assert "3600000" in offset
+    assert "10 wall and 2,000 monotonic" in reads
 
 
 @pytest.mark.parametrize(
