@@ -63,7 +63,7 @@ class CrashData:
         if write:
             write(path)
         else:
-            write_archive(path, self._data, _list_entries(bytes(self._data)))
+            write_archive(path, self._data, list_directory(bytes(self._data)))
         total = 0
         for copy in sorted(self._copies.glob("*.tar"), reverse=True):
             if (total := total + copy.stat().st_size) > _MAX_TOTAL_BYTES:
@@ -221,7 +221,7 @@ def _pad(data: bytes) -> bytes:
     return data + bytes(-len(data) % tarfile.BLOCKSIZE)
 
 
-def _list_entries(root: bytes, path: bytes = b"") -> Iterator[Entry]:
+def list_directory(root: bytes, path: bytes = b"") -> Iterator[Entry]:
     """Yield a directory, file or link, and all below it. A descriptor is valid only until the next entry."""
     full = os.path.join(root, path)
     status = os.lstat(full)
@@ -230,7 +230,7 @@ def _list_entries(root: bytes, path: bytes = b"") -> Iterator[Entry]:
     if stat.S_ISDIR(status.st_mode):
         yield entry
         for name in sorted(os.listdir(full)):
-            yield from _list_entries(root, os.path.join(path, name))
+            yield from list_directory(root, os.path.join(path, name))
     elif stat.S_ISLNK(status.st_mode):
         yield entry._replace(content=os.readlink(full))
     elif stat.S_ISREG(status.st_mode):

@@ -30,6 +30,8 @@ from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.workloads import WORKLOADS
 
+MISSING_DATA_RULE = "acknowledged data stays missing"
+
 
 def check_recovery(test: Test, observations: RunObservations, events: Sequence[Event]) -> Check:
     """Check liveness: whether the healed cluster became healthy, served every key and passed its audit.
@@ -123,7 +125,7 @@ def _list_audit_problems(observations: RunObservations) -> list[AuditProblem]:
         return []
     lag = observations.lag
     if lag is not None and lag.is_certain and not lag.shows_in_history:
-        problems.append(AuditProblem(lag.message, "acknowledged data stays missing"))
+        problems.append(AuditProblem(lag.message, MISSING_DATA_RULE))
     return problems
 
 

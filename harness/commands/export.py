@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 from msgspec import UNSET
@@ -48,6 +49,10 @@ from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
 
+if TYPE_CHECKING:
+    from splitbrain.harness.report.bug.workflow import Summary
+
+_VERIFY_LIMIT_S = 120.0
 _LIVE_HINT = "--live writes a test that starts the system, and passes once the bug is fixed"
 
 
@@ -60,6 +65,13 @@ def export_command(
     bug_report: Annotated[
         Path | None, Flag(metavar="DIR", help="Write a report for the system's maintainers to this new directory.")
     ] = None,
+    verify: Annotated[
+        bool, Flag("--verify", help="With --bug-report: run its script here, and say whether it shows the failure.")
+    ] = False,
+    time_limit: Annotated[
+        float | None, Flag(metavar="SECONDS", help=f"How long --verify may take (default: {_VERIFY_LIMIT_S:g}).")
+    ] = None,
+    json: Annotated[bool, Flag("--json", help="With --bug-report: print the outcome as one JSON object.")] = False,
     live: Annotated[
         bool, Flag("--live", help="Write a test that starts the system and injects the run's faults again.")
     ] = False,
@@ -73,6 +85,8 @@ def export_command(
 ) -> None:
     """Export a failed run as a bug report, or as a pytest regression test.
 
+    A bug report has a script that starts the nodes on the data that they had at a crash. It needs no splitbrain.
+
     For a simulated run, the test repeats the run from its seed.
 
     For a run on real nodes, the test by default starts no nodes: it only runs the checker on the recorded
@@ -81,13 +95,18 @@ def export_command(
     """
     if (pytest is None) == (bug_report is None):
         raise UsageError("give either --bug-report DIR or --pytest FILE")
+    verify_limit_s = _choose_verify_limit(verify, time_limit)
     if bug_report is not None:
-        if live or hosts is not None or select_given(settings):
-            raise UsageError(
-                "--bug-report starts no nodes: leave out all options but --system, --compose and --workload"
-            )
-        _export_bug_report(path, bug_report, choose_system(system, compose), workload)
+        if live or hosts is not None or select_given(settings).keys() - {"client"}:
+            raise UsageError("--bug-report injects no faults: leave out --live, and the options for hosts and images")
+        terminal = Terminal(json)
+        test = _confirm_reported_test(path, choose_system(system, compose), workload, settings["client"], terminal)
+        run = path if path.is_dir() else path.parent
+        summary = _write_bug_report(run, test, bug_report, verify_limit_s, terminal)
+        _print_summary(summary, bug_report, verify, terminal)
         return
+    if verify or json:
+        raise UsageError("--verify and --json: only with --bug-report DIR; leave them out")
     assert pytest is not None
     artefact = read_artefact(path)
     _export_test(artefact, path, pytest, choose_system(system, compose), workload, live, hosts, settings)
@@ -129,16 +148,35 @@ def _export_test(
     Terminal().lines([*hints, write_test(target, text)])
 
 
-def _export_bug_report(path: Path, directory: Path, system: str | None, workload: str | None) -> None:
-    """Write the report to a directory that is new or empty, or else leave that as it was. Raises `UsageError`."""
-    from splitbrain.harness.report.bug.document import README, BugReport
+def _choose_verify_limit(verify: bool, time_limit: float | None) -> float | None:
+    if time_limit is None:
+        return _VERIFY_LIMIT_S if verify else None
+    if not verify:
+        raise UsageError("--time-limit: only with --verify; add that, or leave it out")
+    if not 0 < time_limit < math.inf:
+        raise UsageError(f"--time-limit {time_limit:g}: give a number of seconds greater than 0")
+    return time_limit
 
+
+def _confirm_reported_test(
+    path: Path, system: str | None, workload: str | None, client: str | None, terminal: Terminal
+) -> Test:
+    """Return the run's test with only such code and commands as the user has named. Raises `UsageError`."""
     recorded = validate_test(read_artefact(path).definition)
-    run = path if path.is_dir() else path.parent
     test = with_code(recorded, system, workload)
-    terminal = Terminal()
     if test.name != recorded.name:
         terminal.say(f"warning: the run tested {short(recorded.tested)}, but the commands are those of {test.tested}")
+    if recorded.client and not client:
+        terminal.say(f"warning: to ask the nodes with the run's client, add --client {escape.shell(recorded.client)}")
+    return msgspec.structs.replace(test, client=client or UNSET)
+
+
+def _write_bug_report(
+    run: Path, test: Test, directory: Path, verify_limit_s: float | None, terminal: Terminal
+) -> Summary:
+    """Write the report to a directory that is new or empty, or else leave that as it was. Raises `UsageError`."""
+    from splitbrain.harness.report.bug.workflow import BugReport
+
     if not any(check.verdict is Verdict.INVALID for check in load_results(run).checks.values()):
         raise UsageError(f"{run}: no check has failed, so there is no bug to report")
     try:
@@ -148,8 +186,7 @@ def _export_bug_report(path: Path, directory: Path, system: str | None, workload
         with TemporaryDirectory(prefix=".bug-report-", dir=directory.parent) as scratch:
             draft = Path(scratch, "report").resolve()
             draft.mkdir()
-            report = BugReport(run, test, draft)
-            report.write()
+            summary = BugReport(run, test, draft, terminal.say).write(verify_limit_s)
             directory.mkdir(exist_ok=True)
             for entry in draft.iterdir():
                 shutil.move(entry, directory)
@@ -157,9 +194,32 @@ def _export_bug_report(path: Path, directory: Path, system: str | None, workload
         raise UsageError(
             f"--bug-report {directory}: {error.strerror or error}; name a new, writable directory"
         ) from error
-    if report.hidden_variables:
-        terminal.say(f"left out: the values of {', '.join(report.hidden_variables)}")
-    terminal.lines([f"wrote {directory / README}; read it and the files beside it before you send them"])
+    return summary
+
+
+def _print_summary(summary: Summary, directory: Path, verify: bool, terminal: Terminal) -> None:
+    from splitbrain.harness.report.bug.document import README
+
+    search = summary.search
+    for sentence in summary.damage:
+        terminal.say(f"warning: {sentence}")
+    if search.left_out:
+        terminal.say(f"left out: the values of {', '.join(search.left_out)}")
+    for file, names in search.leaks.items():
+        terminal.say(
+            f"warning: {file} still holds the value of {', '.join(names)}; do not publish it if that is secret"
+        )
+    for file in search.unsearched:
+        terminal.say(f"warning: {file} could not be searched for secrets; look at it yourself")
+
+    outcome, reason, _ = summary.verification
+    if terminal.json:
+        fields = {"report": str(directory), "outcome": outcome, "reason": reason, "damage": summary.damage}
+        terminal.document({**fields, **search._asdict()})
+        return
+    hint = "; --verify does that" if summary.can_verify and not verify else ""
+    written = f"wrote {directory / README}; read it and the files beside it before you send them"
+    terminal.lines([f"{outcome}: {reason}{hint}", written])
 
 
 def _make_repeatable(artefact: Artefact) -> Artefact:

@@ -56,9 +56,13 @@ def replay_command(recorded: str, test: RecordedTest) -> str:
     return " ".join(["splitbrain replay", shell(recorded), *list_confirmations(test)])
 
 
-def bug_report_command(run: str, test: RecordedTest) -> str:
+def bug_report_command(run: str, test: RecordedTest, environment: str) -> str:
     """Return the command that writes a bug report on a run of the test."""
     flags = user_code_flags(test.system, test.workload)
+    if client := sensitive_settings(test).get("client"):
+        flags.append(f"--client {shell(str(client))}")
+    if environment == "local":
+        flags.append("--verify")
     return " ".join(["splitbrain export", shell(run), "--bug-report bug-report", *flags])
 
 

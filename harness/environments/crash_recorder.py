@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -53,6 +53,8 @@ class Crash(msgspec.Struct, frozen=True, kw_only=True):
     earlier_operations: Count = 0
     no_data: str | None = None
     left_out: Count = 0
+    addresses: Mapping[str, str] = {}
+    """The address of each node of the cluster, which the data may refer to."""
 
 
 class NodeState(NamedTuple):

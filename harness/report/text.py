@@ -164,7 +164,7 @@ def _render_summary(test: Test, results: Results, run: Path, further_failures: S
         lines += [f"report page    {run / PAGE}"]
     if results.verdict == Verdict.INVALID:
         lines.append(f"to read logs   splitbrain show {escape.shell(str(run))} --timeline")
-        lines.append(f"to report      {bug_report_command(str(run), test)}")
+        lines.append(f"to report      {bug_report_command(str(run), test, test.environment)}")
         lines.append(f"to replay      {replay_command(str(run), test)}")
         uses_simulator = test.environment == "sim" or (can_simulate(test.system) and not test.client)
         if test.operations is None and (uses_simulator or (test.hosts is None and not test.scenario)):

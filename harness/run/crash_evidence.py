@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -41,18 +40,20 @@ async def keep_crashes(
     results = replace(judge(hasty, observations, history.events(), None), origin=environment.origin)
     if results.verdict is not Verdict.VALID:
         try:
-            await _save_crashes(environment.crashes, results, cluster.served_ns, run)
+            await _save_crashes(environment.crashes, results, cluster, run)
         except (EnvironmentFailure, OSError) as error:
             environment.warnings.add(EVIDENCE, f"the crashes of the nodes could not be saved: {error}")
 
 
-async def _save_crashes(recorder: CrashRecorder, results: Results, served_ns: Mapping[str, int], run: Path) -> None:
+async def _save_crashes(recorder: CrashRecorder, results: Results, cluster: Cluster, run: Path) -> None:
+    environment = cluster.environment
+    addresses = {node: environment.location(node).address for node in environment.nodes}
     periods = _list_violation_periods(results)
     for node in sorted({row.node for row in results.exits}):
         await recorder.record(node)  # nothing may have started it again
     chosen = []
     for node, crashes in recorder.crashes.items():
-        chosen += choose_crashes(crashes, periods, served_s=served_ns.get(node, 0) / 1e9)
+        chosen += choose_crashes(crashes, periods, served_s=cluster.served_ns.get(node, 0) / 1e9)
 
     total_bytes = 0
     for crash in sorted(chosen, key=lambda crash: -crash.time):  # the latest crashes get the room first
@@ -60,7 +61,7 @@ async def _save_crashes(recorder: CrashRecorder, results: Results, served_ns: Ma
         if no_data is None and total_bytes >= MAX_BYTES:
             no_data = f"the run's archives reached the limit of {MAX_BYTES >> 20} MiB"
         archive = locate_archive(run, crash)
-        kept = await recorder.fetch(replace(crash, no_data=no_data), archive)
+        kept = await recorder.fetch(replace(crash, no_data=no_data, addresses=addresses), archive)
         if not kept.no_data:
             total_bytes += archive.stat().st_size
         save(locate_record(run, kept), kept)

@@ -14,16 +14,17 @@ from pathlib import Path
 from typing import Any, Literal
 
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.nodes.location import NodeLocation
+from splitbrain.harness.nodes.location import SERVICE_PORT, NodeLocation
 from splitbrain.harness.systems import commands
 from splitbrain.harness.systems.base import System
 
-Addresses = Literal["reserved", "loopback", "empty"]
+Addresses = Literal["reserved", "loopback", "empty"] | tuple[str, ...]
 """The addresses of an imaginary cluster.
 
 - `reserved`: from 192.0.2.1 on. RFC 5737 reserves these for documentation, so no real node has one.
 - `loopback`: from 127.0.0.1 on, so that a user can start the cluster on one machine.
 - `empty`: the empty string, so that no invented address appears in the adapter's answers.
+- a tuple: the address of each node.
 """
 
 _LOOPBACK_PORT_STEP = 10
@@ -66,12 +67,22 @@ def describe_nodes(
     """Return the nodes of an imaginary cluster. Each has the directory `root/NAME`, which is not created."""
     cluster = []
     for index, name in enumerate(names):
-        address, port = _choose_endpoint(addresses, index, system.port)
+        address, port = _choose_endpoint(addresses, index, _find_port(system, name))
         cluster.append(NodeLocation(name, address, port, str(Path(root, name)), python))
     return [NodeDescription(system, location, cluster) for location in cluster]
 
 
+def _find_port(system: System, node: str) -> int:
+    """Return the node's port. A deployment may have one for each service, whose replicas are `NAME-1` and so on."""
+    ports: int | Mapping[str, int] = system.port
+    if isinstance(ports, int):
+        return ports
+    return ports.get(node) or ports.get(node.rpartition("-")[0], SERVICE_PORT)
+
+
 def _choose_endpoint(addresses: Addresses, index: int, port: int) -> tuple[str, int]:
+    if isinstance(addresses, tuple):
+        return addresses[index], port
     if addresses == "reserved":
         return f"192.0.2.{index + 1}", port
     if addresses == "loopback":

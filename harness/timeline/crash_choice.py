@@ -62,13 +62,18 @@ def _is_failed_start(crash: Crash, served_s: float) -> bool:
     return crash.has_exited and crash.began > served_s and crash.number > 1 and not has_disk_error
 
 
+def list_preceding_crashes(crashes: Sequence[Crash], results: SavedResults, check: str) -> list[Crash]:
+    """Return the crashes that may have happened before the check's violation."""
+    return _find_preceding(crashes, find_violation_period(results, check)).before
+
+
 def choose_reported_crashes(crashes: Sequence[Crash], results: SavedResults, check: str) -> list[Crash]:
     """Return the crashes during the check's counterexample, or else those of the last fault that restarted a node."""
     before, during = _find_preceding(crashes, find_violation_period(results, check))
-    return during or choose_last_crashes(before, results)
+    return during or _choose_last_crashes(before, results)
 
 
-def choose_last_crashes(crashes: Sequence[Crash], results: SavedResults) -> list[Crash]:
+def _choose_last_crashes(crashes: Sequence[Crash], results: SavedResults) -> list[Crash]:
     """Return the last crash, and the crashes of other nodes that the same fault has caused."""
     if not crashes:
         return []

@@ -20,7 +20,7 @@ from ipaddress import IPv4Address, IPv4Network
 from splitbrain.harness.agent.network.netlink import encode_attribute, encode_message, parse_error_code
 
 _SUBNET = IPv4Network("10.0.0.0/16")
-_HARNESS_ADDRESS = _SUBNET[1]
+HARNESS_ADDRESS = _SUBNET[1]
 _FIRST_NODE_ADDRESS = _SUBNET[257]
 _BRIDGE = "nodes"
 
@@ -51,6 +51,10 @@ _DATAGRAM_BYTES = 8192
 _REPLY_TIMEOUT_S = 5.0
 
 
+def list_node_addresses(count: int) -> tuple[str, ...]:
+    return tuple(str(_FIRST_NODE_ADDRESS + number) for number in range(count))
+
+
 class NodeNetworks:
     """The bridge and the namespaces of some nodes, until `close`.
 
@@ -59,13 +63,13 @@ class NodeNetworks:
     """
 
     def __init__(self, count: int) -> None:
-        self.addresses = tuple(str(_FIRST_NODE_ADDRESS + number) for number in range(count))
+        self.addresses = list_node_addresses(count)
         self._namespaces: dict[str, int] = {}  # an open descriptor keeps a namespace while no process is in it
         self._outside = _open_route_socket()
         try:
             _send_request(self._outside, _RTM_NEWLINK, _CREATE, _encode_device(_BRIDGE), _encode_link_info("bridge"))
             bridge = socket.if_nametoindex(_BRIDGE)
-            _send_request(self._outside, _RTM_NEWADDR, _CREATE, _encode_address(bridge, str(_HARNESS_ADDRESS)))
+            _send_request(self._outside, _RTM_NEWADDR, _CREATE, _encode_address(bridge, str(HARNESS_ADDRESS)))
             for address in self.addresses:
                 self._add_namespace(bridge, address)
         except OSError:

@@ -1,13 +1,12 @@
-"""Write a bug report: README.md, the whole timeline, and the data and file operations of the crashes."""
+"""Write the text of a bug report: README.md, the whole timeline, and the file operations of the crashes."""
 
 from __future__ import annotations
 
+import math
 import re
-import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-
-import msgspec
+from typing import NamedTuple
 
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
@@ -17,7 +16,11 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.failures.signature import signature_of
 from splitbrain.harness.nemesis import fault_type
-from splitbrain.harness.report.bug.reproducer import Read, Reproducer
+from splitbrain.harness.report.bug.layout import Layout
+from splitbrain.harness.report.bug.reproducer import SCRIPT
+from splitbrain.harness.report.bug.saved_data import Restart
+from splitbrain.harness.report.bug.values import Values
+from splitbrain.harness.report.bug.verification import Verification
 from splitbrain.harness.report.campaign.markdown import render_code_block
 from splitbrain.harness.report.crash_text import (
     describe_crash,
@@ -27,17 +30,14 @@ from splitbrain.harness.report.crash_text import (
 )
 from splitbrain.harness.report.text import meaning, omit_middle
 from splitbrain.harness.safety import escape
-from splitbrain.harness.safety.variables import Variables, read_occurrences
-from splitbrain.harness.stored_runs.crash_files import locate_archive, read_crashes
-from splitbrain.harness.stored_runs.logs import list_logs
-from splitbrain.harness.stored_runs.run import convert_or_none, load_results, read_isolation_level
+from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.program import describe_programs
-from splitbrain.harness.timeline.crash_choice import choose_last_crashes, choose_reported_crashes
+from splitbrain.harness.timeline.crash_choice import choose_reported_crashes
 from splitbrain.harness.timeline.entry import TimelineEntry
 from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
 from splitbrain.harness.workloads import WORKLOADS
-from splitbrain.harness.workloads.base import HasStreamReads
 
 README = "README.md"
 _TIMELINE = "timeline.txt"
@@ -54,88 +54,81 @@ _PROMISES = {
     "invariants": "The nodes keep Raft's guarantees.",
     "log-patterns": "No node logs a fatal error.",
 }
+_VERIFICATIONS = {
+    "reproduced": f"**Reproduced** by `{SCRIPT}`:",
+    "not reproduced": f"**Not reproduced.** `{SCRIPT}` was run, and did not show the failure:",
+    "not tried": "**Not verified.** A reproduction was not tried:",
+}
 _NOTATION = (
     "Each operation has the times of its call and its return, and then `client: name [key] argument -> result "
     "@version`. The one marked `>` contradicts the others."
 )
 
 
-class _Operation(msgspec.Struct, frozen=True):
-    f: str
-    key: int | str | None = None
-    value: object = None
+class Reproduction(NamedTuple):
+    """The means to repeat a failure. `commands` are those of the script, which performs the `restart`."""
+
+    verification: Verification
+    crashes: Sequence[Crash]
+    damage: Sequence[str]
+    restart: Restart | None = None
+    commands: Sequence[str] = ()
+    layout: Layout | None = None
 
 
-class _Counterexample(msgspec.Struct, frozen=True):
-    window: Sequence[_Operation]
-    blocked: _Operation | None = None
-    model: str = ""
+class Document:
+    """The text on the failure that decided a run's verdict."""
 
-
-class BugReport:
-    """The report on the failure that decided a run's verdict. The caller must have confirmed the code of `test`."""
-
-    def __init__(self, run: Path, test: Test, directory: Path) -> None:
+    def __init__(
+        self, run: Path, test: Test, system: System, results: SavedResults, values: Values, reproduction: Reproduction
+    ) -> None:
         self._run = run
         self._test = test
-        self._directory = directory
-
-        results = load_results(run)
+        self._system = system
         self._results = results
+        self._values = values
+        self._reproduction = reproduction
         self._failed = {name: check for name, check in results.checks.items() if check.verdict is Verdict.INVALID}
         self._check = results.find_deciding_failure()
-        self._example = convert_or_none(self._failed[self._check].violation, _Counterexample)
-
-        self._system = test.new_system()
-        self._reproducer = Reproducer(self._system, test.nodes, directory)
-        printed = read_occurrences(run, list_logs(run), results.variables)
-        self._variables = Variables([*self._reproducer.variables, *printed])
         self._run_prefix = f"{run.resolve()}/"
 
-    @property
-    def hidden_variables(self) -> list[str]:
-        """After `write`, the names of the variables whose values were left out."""
-        return sorted(self._variables.used | self._reproducer.needed)
+    def write(self, directory: Path) -> None:
+        """Write the files. Raises OSError."""
+        for crash in self._reproduction.crashes:
+            if lines := format_operations(crash):
+                _write_lines(directory / _name_operations(crash), (self._hide(line) for line, _ in lines))
+        _write_lines(directory / _TIMELINE, (self._hide(str(entry)) for entry in merge_timeline(self._run)))
 
-    def write(self) -> None:
-        """Fill the directory, which must exist. Raises OSError, and `UsageError` for an error in the adapter."""
-        crashes = [crash for crash in read_crashes(self._run) if crash.node in self._test.nodes]
-        for crash in crashes:
-            self._copy_crash(crash)
-        self._write_lines(_TIMELINE, (self._hide(str(entry)) for entry in merge_timeline(self._run)))
-
-        relevant = choose_reported_crashes(crashes, self._results, self._check)
         highlights = self._select_highlights()
-        paragraphs = [
-            *self._summarize(),
+        evidence = [
             *self._describe_steps(highlights),
             *self._quote_details(),
             *self._quote_log_lines(highlights),
-            *self._describe_crashes(relevant),
-            *self._describe_reproduction(relevant),
+            *self._describe_crashes(self._select_crashes()),
         ]
-        self._write_lines(README, ["\n\n".join(paragraphs)])
+        script = list(self._describe_reproduction())
+        # Only a script that is known to work deserves the reader's first minutes.
+        is_reproduced = self._reproduction.verification.outcome == "reproduced"
+        sections = [*script, *evidence] if is_reproduced else [*evidence, *script]
+        _write_lines(directory / README, ["\n\n".join([*self._summarize(), *sections, *self._list_damage()])])
 
     def _select_highlights(self) -> list[TimelineEntry]:
         excerpt = select_excerpt(self._run, signature_of(self._check, self._failed[self._check]))
         return [excerpt.entries[index] for index in sorted(excerpt.highlights)]
 
-    def _write_lines(self, name: str, lines: Iterable[str]) -> None:
-        with (self._directory / name).open("w", encoding="utf-8") as file:
-            file.writelines(f"{line}\n" for line in lines)
-
-    def _copy_crash(self, crash: Crash) -> None:
-        (self._directory / crash.node).mkdir(exist_ok=True)
-        if crash.no_data is None:
-            shutil.copyfile(locate_archive(self._run, crash), locate_archive(self._directory, crash))
-        if crash.operations:
-            self._write_lines(_name_operations(crash), (self._hide(line) for line, _ in format_operations(crash)))
+    def _select_crashes(self) -> list[Crash]:
+        """Return the crashes that are suspected of the failure, including the one that the script starts from."""
+        crashes = choose_reported_crashes(self._reproduction.crashes, self._results, self._check)
+        restart = self._reproduction.restart
+        if restart is not None and restart.crash not in crashes:
+            crashes.append(restart.crash)
+        return sorted(crashes, key=lambda crash: crash.time)
 
     def _hide(self, text: str) -> str:
         """Return the line without the values of variables, and without paths that only the run's directory has."""
         text = re.sub(r" \(history\.jsonl:\d+\)", "", text)  # such as " (history.jsonl:17)" after an operation
         text = text.replace(self._run_prefix, "")
-        return self._variables.hide(text)
+        return self._values.hide(text)
 
     def _text(self, text: str) -> str:
         """Return the text as Markdown, in which only its code spans are markup."""
@@ -156,6 +149,8 @@ class BugReport:
         yield f"# {self._text(self._system.name)}: {self._text(self._name_failure())}"
         yield f"**Promised:** {self._text(self._describe_promise())}"
         yield f"**Happened:** {self._text(happened)}"
+        verification = self._reproduction.verification
+        yield f"{_VERIFICATIONS[verification.outcome]} {self._text(verification.reason.rstrip('.'))}."
         yield "\n".join(f"- {label}: {self._text(text)}" for label, text in self._describe_setup().items())
 
     def _name_failure(self) -> str:
@@ -195,9 +190,7 @@ class BugReport:
     def _describe_promise(self) -> str:
         if self._check != "linearizable":
             return _PROMISES.get(self._check, f"The check {self._check} passes.")
-        model = self._test.workload
-        if self._example and self._example.model:
-            model = self._example.model
+        model = convert_or_none(self._failed[self._check].get_field("model"), str) or self._test.workload
         promise = name_promise(model, self._test.consistency or None, read_isolation_level(self._run))
         about = WORKLOADS.find(self._test.workload).about or self._test.workload
         if promise == "history":  # the promise has no name, so only the workload can describe it
@@ -210,7 +203,7 @@ class BugReport:
         events = [entry for entry in highlights if entry.kind != "output"]
         evidence_indexes = [index for index, entry in enumerate(events) if entry.is_evidence]
         first_evidence = min(evidence_indexes, default=len(events))
-        steps = events[max(0, first_evidence - _EARLIER_EVENTS) :]
+        steps = self._drop_earlier_events(events, max(0, first_evidence - _EARLIER_EVENTS))
         legend = " `*` marks the evidence." if evidence_indexes else ""
         yield "## Steps"
         if self._test.preload and not self._test.tests_first_start:
@@ -226,6 +219,15 @@ class BugReport:
         if shown_faults:
             glossary = [f"`{name}` {fault_type(name).about.does}" for name in sorted(shown_faults)]
             yield "\n".join(f"- {self._text(item)}." for item in glossary)
+
+    def _drop_earlier_events(self, events: Sequence[TimelineEntry], first: int) -> list[TimelineEntry]:
+        """Return the events from that index on, after the faults that were still active then."""
+        if not events:
+            return []
+        begin_s = events[first].time_s
+        active_s = {row.begin for row in self._results.fault_rows if row.end is None or row.end >= begin_s}
+        active = [entry for entry in events[:first] if entry.kind == "fault" and entry.time_s in active_s]
+        return [*active, *events[first:]]
 
     def _quote_details(self) -> Iterator[str]:
         for name, check in self._failed.items():
@@ -255,58 +257,57 @@ class BugReport:
                 yield f"Its last file operations, of which `{_name_operations(crash)}` has more:"
                 yield self._block(_abridge_operations(crash, [line for line, _ in lines]))
 
-    def _describe_reproduction(self, crashes: Sequence[Crash]) -> Iterator[str]:
-        last = [crash for crash in choose_last_crashes(crashes, self._results) if crash.no_data is None]
-        if not last:
+    def _describe_reproduction(self) -> Iterator[str]:
+        verification, _, _, restart, commands, layout = self._reproduction
+        if restart is None or layout is None:
             return
-        has_all_nodes = len(last) == len(self._test.nodes)
-        read = self._choose_read() if has_all_nodes and not self._test.client_command else None
-        commands = self._reproducer.write_commands(last, read)
-        archives = ", ".join(f"`{locate_archive(Path(), crash)}`" for crash in last)
+        yield "## To reproduce" if verification.outcome == "reproduced" else "## To start the nodes on their data"
+        yield "\n".join(f"- {self._text(_describe_data(node, restart))}" for node in self._test.nodes)
+        if not commands:
+            yield "Unpack each archive with `tar --xattrs -xzf` in place of the node's data, and start the nodes."
+            return
 
-        yield "## To reproduce"
-        yield f"The data after the crash, and before recovery, is in {archives}."
-        if needed := ", ".join(f"`{name}`" for name in sorted(self._reproducer.needed)):
-            yield f"Export these environment variables, whose values are left out: {needed}."
-        if commands:
-            yield "Run these commands in this directory:"
-            yield "\n".join(["```sh", *commands, "```"])
-        else:
-            yield "Unpack it in place of the node's data, and start the node."
+        yield (
+            f"`sh {SCRIPT}` starts the nodes on a temporary copy of that data, asks each, prints what was expected and "
+            "what came, and stops them. It exits with 1 if the failure shows, with 0 if it does not, and with 2 if it "
+            "cannot tell. With `KEEP_COPY=1`, it keeps the nodes' data and logs."
+        )
+        yield self._describe_requirements(layout)
+        if verification.output:
+            yield "It printed:"
+            yield self._block(verification.output)
+        yield "These are its commands. `support/cluster.sh` defines the functions."
+        fence = render_code_block(commands)[-1]
+        yield "\n".join([f"{fence}sh", *commands, fence])
 
-        if earlier := [crash for crash in crashes if crash not in last and crash.no_data is None]:
-            yield f"An earlier crash may have done the harm: also try `{locate_archive(Path(), earlier[0])}`."
-        if self._reproducer.reads:
-            yield "The commands print what the system now holds for the key. Compare that with the counterexample."
-        elif self._check == "linearizable":
-            advice = "Then compare the node's state with the counterexample."
-            if not has_all_nodes:
-                advice += " The other nodes had not crashed, so their data at that time is not known."
-            yield advice
+    def _describe_requirements(self, layout: Layout) -> str:
+        sentences = ["It needs Linux, Python 3, and the programs in its commands."]
+        if layout.client_address:
+            sentences.append("For the nodes' private network, it needs `ip`, and either user namespaces or root.")
+        if layout.foreign_place:
+            sentences.append(f"The nodes' commands are meant for {layout.foreign_place}.")
+        if needed := ", ".join(f"`{name}`" for name in sorted(self._values.needed)):
+            sentences.append(f"First export these environment variables: {needed}.")
+        return " ".join(sentences)
 
-    def _choose_read(self) -> Read | None:
-        """Return a call that shows the state of the counterexample's key, if the workload has one."""
-        example = self._example
-        if example is None or not example.window:
-            return None
-        op = example.blocked or example.window[-1]
-        if op.key is None:
-            return None
+    def _list_damage(self) -> Iterator[str]:
+        if self._reproduction.damage:
+            yield "## Damaged files"
+            yield "\n".join(f"- {self._text(sentence)}" for sentence in self._reproduction.damage)
 
-        workload = WORKLOADS.find(self._test.workload)
-        callable_names = workload.operation_names()
-        reads = [name for name in workload.reads if name in callable_names]
-        if reads:
-            name = reads[0]
-        elif op.f in callable_names and op.value is None:  # such as `dequeue`, which shows a queue by draining it
-            name = op.f
-        else:
-            return None
 
-        if isinstance(workload, HasStreamReads) and name in workload.stream_reads:
-            return None
-        method = workload.methods.get(name, name.replace("-", "_"))
-        return Read(method, op.key, drains=not reads)
+def _write_lines(path: Path, lines: Iterable[str]) -> None:
+    with path.open("w", encoding="utf-8") as file:
+        file.writelines(f"{line}\n" for line in lines)
+
+
+def _describe_data(node: str, restart: Restart) -> str:
+    data = restart.data.get(node)
+    if data is None:
+        return f"{node} starts empty, since its data was not saved."
+    if math.isinf(data.time_s):
+        return f"`{data.archive}` is the data of {node} at the end of the test, since none from the crash was saved."
+    return f"`{data.archive}` is the data of {node} at {data.time_s:.3f} s, after a crash and before recovery."
 
 
 def _abridge_operations(crash: Crash, lines: Sequence[str]) -> list[str]:

@@ -1,223 +1,178 @@
-"""Write the files and the shell commands that start a system on the data of its crashes, and then read from it.
+"""Write `reproduce.sh`, which starts a cluster on its saved data and looks for a symptom, and the files that it needs.
 
-All commands and code come from the user's adapter. The stored run supplies only the archives and the key to read.
+All commands and code come from the user's adapter and from `support`. The stored run supplies only the archives, the
+nodes' addresses and the data in `failure.json`.
 """
 
 from __future__ import annotations
 
-import inspect
+import json
 import os
+import re
 import shlex
+import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from string import Template
-from typing import NamedTuple
 
-from splitbrain.harness.environments.crash_recorder import Crash
-from splitbrain.harness.nodes.location import NodeLocation, to_argv
-from splitbrain.harness.safety.variables import Variables, is_secret, select_from_shell
-from splitbrain.harness.stored_runs.crash_files import locate_archive
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.report.bug.client import SOURCE_SUFFIXES, ClientWriter, ReportClient
+from splitbrain.harness.report.bug.layout import Layout
+from splitbrain.harness.report.bug.saved_data import NodeData, Restart
+from splitbrain.harness.report.bug.support.check import Symptom
+from splitbrain.harness.report.bug.values import Values
 from splitbrain.harness.systems.base import System
-from splitbrain.harness.systems.commands import ask_adapter
-from splitbrain.harness.systems.description import NodeDescription, describe_nodes
-from splitbrain.harness.systems.program import digest_files
+from splitbrain.harness.systems.description import NodeDescription
+from splitbrain.harness.systems.support import declares
 
-_SHELL_VARIABLES = ("PWD", "OLDPWD", "_")
-"""These have other values when the commands run."""
-_DOCKER_RUN = 'docker run --rm --init --network host --user "$(id -u)" -v "$PWD:$PWD" -w "$PWD"'
-_SETTINGS = ("tuning", "mutant", "clock_base", "port", "operation_timeout_s", "status_timeout_s")
-"""The attributes of the adapter that `read.py` restores."""
+SCRIPT = "reproduce.sh"
+_SUPPORT = Path(__file__).with_name("support")
 
-
-class Read(NamedTuple):
-    """A call of a client's method. `drains` says that the call is repeated until it returns None."""
-
-    method: str
-    key: int | str
-    drains: bool
-
-
-class _NodeStart(NamedTuple):
-    """The shell commands that prepare a node's directory, and the command of each of its processes."""
-
-    node: str
-    preparation: list[str]
-    processes: list[str]
+_HEADER = """\
+#!/bin/sh
+# Start the nodes on their saved data, look for the failure that README.md describes, and stop the nodes.
+# The exit status is 1 if the failure shows, 0 if it does not, and 2 if the attempt was inconclusive.
+cd "$(dirname "$0")" || exit 2
+"""
+_DOCKER_RUN = (
+    'docker run --rm --init --label "reproduce=$REPORT" --network host --user "$(id -u)" -v "$PWD:$PWD" -w "$PWD"'
+)
+_PROGRAM_SUFFIXES = (*SOURCE_SUFFIXES, ".jar", ".so")
 
 
 class Reproducer:
-    """Describes a cluster on loopback addresses, and writes its files to `directory`. Raises `UsageError`.
+    """Writes to `directory`. Methods raise OSError, and `UsageError` for an error in the adapter."""
 
-    The values of variables may be secret, so the files and the commands refer to them by name.
-    """
-
-    def __init__(self, system: System, names: Sequence[str], directory: Path) -> None:
+    def __init__(self, test: Test, system: System, layout: Layout, values: Values, directory: Path) -> None:
+        self._test = test
         self._system = system
+        self._layout = layout
+        self._values = values
         self._directory = directory
-        nodes = describe_nodes(system, names, directory, addresses="loopback")
-        self._nodes = {node.location.name: node for node in nodes}
 
-        self._adapter_variables = [
-            (name, str(value))
-            for node in nodes
-            for name, value in node.read_variables().items()
-            if not _is_place(value, node.location)
-        ]
-        self.variables = [*select_from_shell(os.environ), *self._adapter_variables]
-        self.needed = {name for name, _ in self._adapter_variables}
-        """The variables that the reader has to set."""
-        self.reads = False
-        """Whether the commands end with a read."""
+    def has_commands(self) -> bool:
+        """Return whether the adapter starts its nodes, and not systemd or a deployment of the user's."""
+        system = self._system
+        return not system.list_fixed_nodes() and any(
+            declares(type(system), name) for name in ("command", "role_commands")
+        )
 
-    def write_commands(self, crashes: Sequence[Crash], read: Read | None) -> list[str]:
-        """Write the files, and return the shell commands; none if the adapter has none.
+    def write(self, restart: Restart, symptom: Symptom) -> list[str]:
+        """Write the script and its files, in place of any earlier ones, and return the script's commands."""
+        writer = ClientWriter(self._system, self._layout.nodes, self._values, self._directory)
+        client = writer.write(symptom.calls, self._test.client_command, needs_all=bool(symptom.silent))
+        if symptom.silent and client.calls != symptom.calls:
+            symptom = symptom._replace(doubt=symptom.doubt or "this script cannot try an update")
 
-        A single process without a read runs in the foreground. Otherwise, all run in the background and are stopped.
-        """
-        reading: list[str] = []
-        if read:
-            reading = self._ask_read_command(read) or self._write_client(read)
-        self.reads = bool(reading)
+        body = [*client.preparation, *self._write_failure(symptom, client), *self._format_network()]
+        for node in self._layout.nodes:
+            name = node.location.name
+            commands = self._format_node(node, restart.data.get(name), client.commands.get(name))
+            body += ["(", *(f"    {command}" for command in commands), ") &"]
 
-        starts = [self._prepare_node(crash) for crash in crashes]
-        processes = [command for start in starts for command in start.processes]
-        if reading or len(processes) > 1:
-            return _run_in_background(starts, meanwhile=reading or ["sleep 30"])
-        if not processes:
+        lines = ["set -e", ". ./support/cluster.sh", *self._format_guard(), self._format_entry()]
+        lines += [*self._values.format_preamble(), *body, "python3 -m support.check"]
+        script = self._directory / SCRIPT
+        script.write_text(_HEADER + "".join(f"{line}\n" for line in lines), encoding="utf-8")
+        script.chmod(0o755)
+        ignored = shutil.ignore_patterns("__pycache__")
+        shutil.copytree(_SUPPORT, self._directory / _SUPPORT.name, ignore=ignored, dirs_exist_ok=True)
+        return lines
+
+    def _write_failure(self, symptom: Symptom, client: ReportClient) -> list[str]:
+        """Write the input of `support.check`, and return the commands that complete it."""
+        encoded = symptom._asdict()
+        encoded["calls"] = [call._asdict() for call in client.calls]
+        encoded["expectation"] = symptom.expectation and symptom.expectation._asdict()
+        fields = ("name", "address", "port", "peer_port", "python", "member", "joins")
+        failure = {
+            "symptom": self._hide_strings(encoded),
+            "nodes": [{field: getattr(node.location, field) for field in fields} for node in self._layout.nodes],
+            "logs": list(dict.fromkeys([*self._system.logs, "node.log"])),
+            "setup_limit_s": self._test.timeouts.startup_timeout,
+        }
+        (self._directory / "failure.json").write_text(_format_json(failure), encoding="utf-8")
+        return self._values.write_file(self._directory / "client.json", _format_json(client.settings), is_source=True)
+
+    def _hide_strings(self, value: object) -> object:
+        if isinstance(value, str):
+            return self._values.hide(value)
+        if isinstance(value, Mapping):
+            return {key: self._hide_strings(item) for key, item in value.items()}
+        if isinstance(value, list | tuple):
+            return [self._hide_strings(item) for item in value]
+        return value
+
+    def _format_guard(self) -> list[str]:
+        """Return what keeps set-up commands for another machine, which may install or delete anything, off this one."""
+        place = self._layout.foreign_place
+        if place is None or self._system.image or not any(node.read_setup_commands() for node in self._layout.nodes):
             return []
-        return [f"cd {starts[0].node}", *starts[0].preparation, *processes]
+        advice = f"the set-up commands are meant for {place}; read them, and set RUN_HERE=1 on a machine like that"
+        return [f'[ -n "${{RUN_HERE:-}}" ] || give_up {shlex.quote(advice)}']
 
-    def _create_variables(self, working_directory: Path) -> Variables:
-        """Return the variables that a command can use in this directory."""
-        stable = [(name, value) for name, value in self.variables if name not in _SHELL_VARIABLES]
-        return Variables([*stable, ("PWD", str(working_directory))])
+    def _format_entry(self) -> str:
+        if self._system.image:
+            return "enter_copy containers"
+        return "enter_copy isolated" if self._layout.client_address else "enter_copy"
 
-    def _prepare_node(self, crash: Crash) -> _NodeStart:
-        """Write the node's files, and return the commands that start it on the data of the crash."""
-        node = self._nodes[crash.node]
+    def _format_network(self) -> list[str]:
+        locations = [node.location for node in self._layout.nodes]
+        if self._layout.client_address is None:
+            return [f"require_free {location.address} {location.port}" for location in locations]
+        hosts = [f"{location.name}={location.address}" for location in locations]
+        return [shlex.join(["connect", self._layout.client_address, *hosts])]
+
+    def _format_node(self, node: NodeDescription, data: NodeData | None, client: Sequence[str] | None) -> list[str]:
+        """Write the node's files, and return the commands that set it up, replace its data and start it."""
         directory = Path(node.location.directory)
-        variables = self._create_variables(directory)
-
+        lines = [shlex.join(["select_node", node.location.name])]
         files = {Path(os.path.normpath(directory / name)): text for name, text in node.read_files().items()}
-        outside_data = {path: text for path, text in files.items() if not path.is_relative_to(node.location.data)}
-        archive = locate_archive(Path(), crash).name
-        # Only `data` is unpacked: anything else in a stored archive could replace the adapter's programs.
-        preparation = [f"rm -rf data && tar -xzf {archive} data"]
-        preparation += _write_files(outside_data, directory, variables)
+        for path, text in files.items():
+            if path.is_relative_to(directory):
+                lines += self._values.write_file(path, text)
+        if client:
+            lines.append(f"ask_with {self._quote(client)}")
+        lines += [f"run {self._format_command(node, command)}" for command in node.read_setup_commands()]
 
-        prefix = self._format_prefix(node, crash.is_upgraded, variables)
-        commands = node.read_upgraded_commands() if crash.is_upgraded else node.read_start_commands()
-        processes = []
-        for command in filter(None, commands.values()):
-            words = [_quote(word, variables) for word in command]
-            processes.append(" ".join([*prefix, *words]))
+        is_upgraded = data is not None and data.is_upgraded
+        commands = node.read_upgraded_commands() if is_upgraded else node.read_start_commands()
+        if data is not None:
+            programs = _list_programs_in_data(node, list(commands.values()), files)
+            lines.append(shlex.join(["restore", data.archive.name, *programs]))
+        lines += [f"start {self._format_command(node, command, is_upgraded)}" for command in commands.values()]
+        return lines
 
-        self.needed |= variables.used - {"PWD"}
-        return _NodeStart(crash.node, preparation, processes)
-
-    def _format_prefix(self, node: NodeDescription, is_upgraded: bool, variables: Variables) -> list[str]:
-        """Return what precedes the node's commands: the variables with its place, and `docker run` for an image."""
-        prefix = [
-            f"{name}={_quote(str(value), variables)}"
-            for name, value in node.read_variables().items()
-            if _is_place(value, node.location)
-        ]
+    def _format_command(self, node: NodeDescription, command: Sequence[str], is_upgraded: bool = False) -> str:
+        """Return the command with the node's variables, and in a container if the adapter has an image."""
+        words = []
+        if variables := self._values.format_variables(node):
+            words += ["env", *variables]
         image = self._system.image
         if is_upgraded and self._system.upgrade_image:
             image = self._system.upgrade_image
         if image:
             options = [f"-e {shlex.quote(name)}" for name in node.read_variables()]
-            prefix += [_DOCKER_RUN, *options, _quote(image, variables)]
-        return prefix
+            words += [_DOCKER_RUN, *options, self._values.quote(image)]
+        return " ".join([*words, self._quote(command)])
 
-    def _ask_read_command(self, read: Read) -> list[str]:
-        """Return the commands that read with the adapter's `read_command`; none if that is not possible."""
-        # The key comes from a stored run, which is not trusted. So only a number may become part of a command.
-        if read.method not in ("read", "scan") or not isinstance(read.key, int):
-            return []
-        first = next(iter(self._nodes.values()))
-        answer = ask_adapter(self._system, "read_command", first.location, read.key)
-        if answer is None:
-            return []
-
-        variables = self._create_variables(self._directory)
-        command = " ".join(_quote(word, variables) for word in to_argv(answer))
-        self.needed |= variables.used - {"PWD"}
-        return [f"for attempt in $(seq 30); do sleep 1; {command} && break; done"]
-
-    def _write_client(self, read: Read) -> list[str]:
-        """Copy the adapter, and return the commands that read with its client; none if it cannot stand alone."""
-        cls = type(self._system)
-        bases = [base for base in cls.__mro__ if base not in System.__mro__]
-        needs_splitbrain = any(base.__module__.startswith("splitbrain.") for base in bases)
-        if cls.client is System.client or needs_splitbrain:
-            return []
-
-        # Source code has the value of a shell's variable only by coincidence, so only secret ones are replaced.
-        secrets = [(name, value) for name, value in self.variables if is_secret(name)]
-        variables = Variables([*self._adapter_variables, *secrets])
-        source = Path(inspect.getfile(cls))
-        modules = [Path(path) for path in digest_files([str(source)]) if path.endswith(".py")]
-        files = {self._directory / "adapter" / path.relative_to(source.parent): path.read_text() for path in modules}
-        commands = _write_files(files, self._directory, variables)
-        self.needed |= variables.used
-
-        self._write_read_script(source, read)
-        return [*commands, "python3 read.py"]
-
-    def _write_read_script(self, source: Path, read: Read) -> None:
-        """Write `read.py`, which loads the copy of the adapter's file and calls its client."""
-        template = Template(Path(__file__).with_name("read.py.in").read_text())
-        settings = {name: getattr(self._system, name, None) for name in _SETTINGS}
-        fields = ("name", "address", "port", "peer_port")
-        nodes = [{field: getattr(node.location, field) for field in fields} for node in self._nodes.values()]
-        script = template.substitute(
-            adapter=repr((source.name, type(self._system).__name__)),
-            settings=repr(settings),
-            nodes=repr(nodes),
-            call=repr(tuple(read)),
-        )
-        (self._directory / "read.py").write_text(script, encoding="utf-8")
+    def _quote(self, command: Sequence[str]) -> str:
+        return " ".join(map(self._values.quote, command))
 
 
-def _is_place(value: object, node: NodeLocation) -> bool:
-    """Return whether a variable's value only says where the node is in this cluster, and so cannot be a secret."""
-    return value in (node.name, node.address, str(node.port), f"{node.address}:{node.port}", node.directory, node.data)
+def _format_json(value: object) -> str:
+    return json.dumps(value, indent=1, default=repr) + "\n"
 
 
-def _quote(word: str, variables: Variables) -> str:
-    """Return the word for a shell, with `"$NAME"` in place of each variable's value."""
-    return variables.replace(word, '"${}"', shlex.quote)
-
-
-def _run_in_background(starts: Sequence[_NodeStart], meanwhile: Sequence[str]) -> list[str]:
-    """Return the commands that start the nodes, run some other commands, and stop the nodes."""
-    lines = ["pids="]
-    for start in starts:
-        lines += [f"cd {start.node}", *start.preparation]
-        lines += [f'{command} & pids="$pids $!"' for command in start.processes]
-        lines.append("cd ..")
-    return [*lines, *meanwhile, "kill $pids"]
-
-
-def _write_files(files: Mapping[Path, str], directory: Path, variables: Variables) -> list[str]:
-    """Write those files that are below the directory, and return the commands that complete them.
-
-    A file with the value of a variable is written as the template `FILE.in`, with `@NAME@` in place of the value.
-    """
-    commands = []
-    for path, original in files.items():
-        if not path.is_relative_to(directory):
-            continue
-        text = variables.replace(original, "@{}@")
-        path.parent.mkdir(parents=True, exist_ok=True)
-        names = [name for name in sorted(variables.used) if f"@{name}@" in text]
-        if not names:
-            path.write_text(text, encoding="utf-8")
-            continue
-
-        path.with_name(f"{path.name}.in").write_text(text, encoding="utf-8")
-        script = "; ".join(f"s|@{name}@|${name}|g" for name in names)
-        file = str(path.relative_to(directory))
-        commands.append(f'sed "{script}" {shlex.quote(file + ".in")} > {shlex.quote(file)}')
-    return commands
+def _list_programs_in_data(
+    node: NodeDescription, commands: Sequence[Sequence[str]], files: Mapping[Path, str]
+) -> list[str]:
+    """Return the files in the node's data that its commands may execute. They must not come from a stored archive."""
+    data = Path(node.location.data)
+    programs = [path for path in files if path.suffix in _PROGRAM_SUFFIXES]
+    for command in commands:
+        parts = re.findall(r"[^\s=:;&|'\"]+", " ".join(command))  # a word may be a shell's script
+        for word in (*command, *parts):
+            path = Path(os.path.normpath(os.path.join(node.location.directory, word)))
+            if word == command[0] or path in files or path.suffix in _PROGRAM_SUFFIXES:
+                programs.append(path)
+    return sorted({str(path.relative_to(data)) for path in programs if data in path.parents})

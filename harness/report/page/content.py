@@ -398,7 +398,7 @@ def _suggest_commands(directory: Path, results: SavedResults | None, test: Saved
     if (directory / "artefact.json").exists():
         commands.insert(0, ("replay", replay_command(str(directory), test)))
     if results and results.verdict is Verdict.INVALID and (directory / "artefact.json").exists():
-        commands.append(("bug report", bug_report_command(str(directory), test)))
+        commands.append(("bug report", bug_report_command(str(directory), test, test.environment)))
     return commands
 
 

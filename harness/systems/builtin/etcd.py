@@ -188,7 +188,7 @@ class Etcd(InstalledSystem):
     def read_command(self, node: NodeLocation, key: int) -> list[str]:
         """Return the command with which a bug report reads a key."""
         selection = ["--prefix", f"{key}/"] if "put" in self.workload_calls else [str(key)]
-        return ["etcdctl", f"--endpoints={node.address}:{node.port}", "get", *selection]
+        return ["etcdctl", f"--endpoints={node.address}:{node.port}", "get", "--print-value-only", *selection]
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> EtcdClient:
         guards_reads = self.tuning.get("isolation") != "snapshot-isolation"

@@ -175,8 +175,10 @@ class PostgreSQL(InstalledSystem):
 
     def read_command(self, node: NodeLocation, key: int) -> list[str]:
         """Return the command with which a bug report reads a key."""
-        query = f"SELECT value, version FROM registers WHERE key = {_sql_literal(key)}"
-        return ["psql", "-h", node.address, "-p", str(node.port), "-U", "postgres", "-c", query]
+        query = f"SELECT value FROM registers WHERE key = {_sql_literal(key)}"
+        if "transact" in self.workload_calls:
+            query += f" UNION ALL SELECT value FROM grouped_rows WHERE group_id = {_sql_literal(key)}"
+        return ["psql", "-h", node.address, "-p", str(node.port), "-U", "postgres", "-XAt", "-c", query]
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> PostgresClient:
         reads_from = node if self.tuning["reads"] == "standby" else nodes[0]

@@ -40,6 +40,13 @@ admin.enableServer=false
 
 _JARS = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
 
+_READ = (
+    f"output=$(java -cp {_JARS} -Dorg.slf4j.simpleLogger.defaultLogLevel=off org.apache.zookeeper.ZooKeeperMain "
+    '-server "$1" get "$2" 2>&1); status=$?; case $output in *"Node does not exist"*) exit 0;; esac; '
+    "printf '%s\\n' \"$output\" | grep -Ev '^(Connecting to|WATCHER|WatchedEvent|SLF4J|$)'; exit $status"
+)
+"""This is `zkCli.sh get`, without its greetings, and without its error for a znode that does not exist."""
+
 _FREQUENT_SNAPSHOTS = ("-Dzookeeper.snapCount=50", "-Dzookeeper.preAllocSize=16")
 """Each snapshot begins a new log file, which by default takes 64 MB instead of 16 kB."""
 
@@ -111,7 +118,7 @@ class ZooKeeper(InstalledSystem, HasCaveats):
 
     def read_command(self, node: NodeLocation, key: int) -> list[str]:
         """Return the command with which a bug report reads a key."""
-        return ["/usr/share/zookeeper/bin/zkCli.sh", "-server", f"{node.address}:{node.port}", "get", "-s", _path(key)]
+        return ["sh", "-c", _READ, "sh", f"{node.address}:{node.port}", _path(key)]
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> ZooKeeperClient:
         return ZooKeeperClient(node, syncs=self.tuning["reads"] == "sync", timeout_s=choose_socket_timeout_s(self))

@@ -1,0 +1,140 @@
+"""Choose how the reproducer asks the nodes, and copy the user's client into the report if that is needed."""
+
+from __future__ import annotations
+
+import inspect
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.harness.clients.base import ClientCommand
+from splitbrain.harness.nodes.location import to_argv
+from splitbrain.harness.nodes.timeouts import Timeouts
+from splitbrain.harness.report.bug.support.clients import STATUS, Call
+from splitbrain.harness.report.bug.values import Values
+from splitbrain.harness.systems import builtin
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.commands import ask_adapter
+from splitbrain.harness.systems.description import NodeDescription
+from splitbrain.harness.systems.program import digest_files
+
+_FOLDER = "adapter"
+_ATTRIBUTES = (
+    *("name", "tuning", "mutant", "clock_base", "port", "workload_calls"),
+    *(f"{name}_s" for name in Timeouts._fields),
+)
+"""What the harness sets on an adapter, and so has to be restored without it."""
+SOURCE_SUFFIXES = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".pl", ".lua", ".php", ".go", ".java", ".clj", ".exs")
+"""Other files in a client's command, such as keys and binaries, are not copied."""
+
+
+class ReportClient(NamedTuple):
+    """`settings` are for `support.clients.create_clients`, and `calls` are those that this client can make.
+
+    `commands` has each node's argument of `ask_with`. The shell commands in `preparation` complete the copied files.
+    """
+
+    settings: Mapping[str, object]
+    calls: Sequence[Call]
+    commands: Mapping[str, Sequence[str]] = {}
+    preparation: Sequence[str] = ()
+
+
+class ClientWriter:
+    """Methods raise OSError, and `UsageError` for an error in the adapter."""
+
+    def __init__(self, system: System, nodes: Sequence[NodeDescription], values: Values, directory: Path) -> None:
+        self._system = system
+        self._nodes = nodes
+        self._values = values
+        self._folder = directory / _FOLDER
+
+    def write(self, calls: Sequence[Call], program: ClientCommand | None, needs_all: bool) -> ReportClient:
+        """Return the best client for the calls. Unless it `needs_all`, it is enough to make the first."""
+        read = calls[0]
+        is_plain_read = read.method in ("read", "scan") and (len(calls) == 1 or not needs_all)
+        command = self._ask_read_command(read, program)
+        if command and is_plain_read:
+            return command  # maintainers trust their own client most
+        copy = self._copy_program(program, calls) if program else self._copy_adapter(calls)
+        return copy or command or ReportClient({"kind": "none"}, calls)
+
+    def _ask_read_command(self, read: Call, program: ClientCommand | None) -> ReportClient | None:
+        # The key comes from a stored run, which is not trusted. So only a number may become part of a command.
+        key = 0 if read.method == STATUS else read.register
+        if not isinstance(key, int):
+            return None
+        # A built-in command knows only where the built-in client stores a key.
+        has_own_client = program is not None or self._is_own("client") or self._is_own("open_client")
+        if has_own_client and not self._is_own("read_command"):
+            return None
+
+        commands = {}
+        for node in self._nodes:
+            command = ask_adapter(self._system, "read_command", node.location, key)
+            if command is None:
+                return None
+            commands[node.location.name] = to_argv(command)
+        return ReportClient({"kind": "command"}, [read], commands)
+
+    def _is_own(self, method: str) -> bool:
+        return not getattr(self._system, method).__module__.startswith("splitbrain.")
+
+    def _copy_program(self, program: ClientCommand, calls: Sequence[Call]) -> ReportClient | None:
+        if program.service is not None:
+            return None
+        self._folder.mkdir(exist_ok=True)
+        words = []
+        preparation = []
+        for word in program.words:
+            path = Path(os.path.abspath(os.path.join(program.directory or "", word)))
+            if not os.path.isfile(path):
+                words.append(word)
+            elif path.suffix in SOURCE_SUFFIXES:
+                preparation += self._copy_files(_list_modules(path), path.parent)
+                if os.access(path, os.X_OK):
+                    preparation.append(f"chmod +x {self._values.quote(str(self._folder / path.name))}")
+                words.append(f"./{path.name}")
+            else:
+                words.append(str(path))
+        commands = {node.location.name: words for node in self._nodes}
+        return ReportClient({"kind": "program"}, calls, commands, preparation)
+
+    def _copy_adapter(self, calls: Sequence[Call]) -> ReportClient | None:
+        """Copy the adapter, unless it builds on a built-in one, which the reader does not have."""
+        cls = type(self._system)
+        built_in = [base for base in cls.__mro__ if base.__module__.startswith(builtin.__name__)]
+        if built_in or not self._is_own("client"):
+            return None
+        source = Path(inspect.getfile(cls))
+        preparation = self._copy_files([*_list_modules(source), *self._list_node_files(source.parent)], source.parent)
+        attributes = {name: getattr(self._system, name, None) for name in _ATTRIBUTES}
+        settings = {"kind": "adapter", "file": source.name, "class": cls.__name__, "attributes": attributes}
+        return ReportClient(settings, calls, preparation=preparation)
+
+    def _list_node_files(self, directory: Path) -> list[Path]:
+        """Return the files beside the adapter that a node gets as they are. It may read them when it is imported."""
+        contents = {text.encode(errors="replace") for text in self._nodes[0].read_files().values() if text}
+        sizes = set(map(len, contents))
+        files = []
+        for path in sorted(directory.iterdir()):
+            with suppress(OSError):
+                if path.is_file() and path.stat().st_size in sizes and path.read_bytes() in contents:
+                    files.append(path)
+        return files
+
+    def _copy_files(self, paths: Iterable[Path], root: Path) -> list[str]:
+        commands = []
+        for path in dict.fromkeys(paths):
+            text = path.read_text(encoding="utf-8", errors="replace")
+            is_source = path.suffix in SOURCE_SUFFIXES
+            commands += self._values.write_file(self._folder / path.relative_to(root), text, is_source=is_source)
+        return commands
+
+
+def _list_modules(source: Path) -> list[Path]:
+    """Return the file, and the Python modules beside it that it imports."""
+    imported = [Path(path) for path in sorted(digest_files([str(source)])) if path.endswith(".py")]
+    return [source, *imported]

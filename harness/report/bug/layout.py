@@ -1,0 +1,64 @@
+"""Decide where the nodes of a reproducer run, and whether their commands are meant for this machine.
+
+The data of a cluster usually names its members, so the nodes get the addresses that they had, in a private network.
+That takes Linux namespaces. A lone node can mostly use the loopback address instead, which works anywhere.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.local.network import HARNESS_ADDRESS, list_node_addresses
+from splitbrain.harness.report.bug.saved_data import SavedData
+from splitbrain.harness.run.wrapper import unwrap
+from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.description import NodeDescription, describe_nodes
+
+_NATIVE_ENVIRONMENTS = ("local", "sim")
+"""These run the programs of this machine."""
+
+
+class Layout(NamedTuple):
+    nodes: Sequence[NodeDescription]
+    client_address: str | None
+    """The address of the clients in the private network. None if the nodes use loopback addresses."""
+    foreign_place: str | None
+    """What the adapter's commands are meant for, unless that is this machine."""
+
+
+def choose_layout(test: Test, system: System, saved: SavedData, directory: Path) -> Layout:
+    place = _find_foreign_place(test, system)
+    recorded = saved.crashes[0].addresses if saved.crashes else {}
+    addresses = _validate_addresses(recorded, test.nodes) or list_node_addresses(len(test.nodes))
+    needs_addresses = len(test.nodes) > 1 or saved.mentions(addresses[0])
+    if system.image or not needs_addresses:
+        return Layout(describe_nodes(system, test.nodes, directory, "loopback"), None, place)
+
+    client_address = HARNESS_ADDRESS
+    while str(client_address) in addresses:
+        client_address += 1
+    return Layout(describe_nodes(system, test.nodes, directory, addresses), str(client_address), place)
+
+
+def _validate_addresses(recorded: Mapping[str, str], nodes: Sequence[str]) -> tuple[str, ...]:
+    """Return the stored address of each node, or none unless all can be given to a network interface."""
+    try:
+        addresses = [IPv4Address(recorded[node]) for node in nodes]
+    except (KeyError, ValueError):
+        return ()
+    if len(set(addresses)) < len(addresses) or any(address.is_loopback for address in addresses):
+        return ()
+    return tuple(map(str, addresses))
+
+
+def _find_foreign_place(test: Test, system: System) -> str | None:
+    # The adapter comes first, since a stored run can claim any environment.
+    if system.image or system.upgrade_image or system.list_fixed_nodes():
+        return "a container"
+    if system.service or test.hosts is not None:
+        return "another host"
+    return None if unwrap(test.environment) in _NATIVE_ENVIRONMENTS else "a container"

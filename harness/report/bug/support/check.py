@@ -1,0 +1,315 @@
+"""Watch and ask the nodes that reproduce.sh has started, and say whether they show the failure in failure.json.
+
+Only the failure of the test counts. A node that fails in another way may just lack a file on this machine.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import sys
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from .answers import Answer, Expectation
+from .clients import STATE, STATUS, Call, CannotAskError, Client, Node, create_clients
+
+NOT_REPRODUCED = 0
+REPRODUCED = 1
+INCONCLUSIVE = 2
+LABELS = {NOT_REPRODUCED: "Not reproduced", REPRODUCED: "Reproduced", INCONCLUSIVE: "Inconclusive"}
+
+_POLL_S = 0.05
+_RETRY_S = 0.2
+_MAX_LOG_BYTES = 1 << 20
+_QUOTED_LINES = 12
+_MAX_LISTED_PROBLEMS = 5
+_DATE_WORDS = "Mon Tue Wed Thu Fri Sat Sun Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec AM PM UTC"
+
+
+class Symptom(NamedTuple):
+    """How the failure showed in the test. The fields that are set must all match.
+
+    - A node exits with the `exit_status`, and prints a line with the words of `line`.
+    - The nodes `silent` never complete the `calls`.
+    - The answer to the first call breaks the `expectation`, with one of the `problems` if any are known.
+    - The nodes disagree on that answer, although they `must_agree`.
+
+    Nodes get `limit_s` to answer, and are watched for `settle_s` more. A `doubt` says why a match would prove nothing.
+    """
+
+    calls: Sequence[Call]
+    limit_s: float
+    settle_s: float
+    exit_status: int | None = None
+    line: str | None = None
+    silent: Sequence[str] = ()
+    expectation: Expectation | None = None
+    problems: Sequence[str] = ()
+    must_agree: bool = False
+    doubt: str | None = None
+
+    def describe_expected(self) -> str:
+        if self.expectation is not None:
+            agreement = ", and the same at every node" if self.must_agree else ""
+            return f"{self.calls[0]} returns {self.expectation}{agreement}"
+        if self.line is not None and self.exit_status is None:
+            return "no node logs a fatal error"
+        return "every node keeps running, and answers"
+
+
+class Verdict(NamedTuple):
+    status: int
+    reason: str
+
+
+class Observer:
+    """What one node has done so far. A thread keeps asking it, since a call may block for ever."""
+
+    def __init__(self, name: str, logs: Sequence[str]) -> None:
+        self.name = name
+        self._logs = logs
+        self.answers: list[Answer] = []
+        """The answers to the calls of the last round in which all succeeded."""
+        self.error = "no reply"
+        self.cannot_ask = False
+
+    def keep_asking(self, client: Client, calls: Sequence[Call]) -> None:
+        while True:
+            answers = []
+            try:
+                for call in calls:
+                    answers.append(client.ask(call))
+                self.answers = answers
+                self.cannot_ask = False
+            except Exception as error:  # noqa: BLE001 - the node may still be starting
+                self.cannot_ask = isinstance(error, CannotAskError)
+                self.error = f"{call} failed: {' '.join(str(error).split())[-300:] or type(error).__name__}"
+            time.sleep(_RETRY_S)
+
+    def read_statuses(self, kind: str) -> list[int]:
+        """Return the exit statuses that cluster.sh has noted: of the set-up if `prepared`, of processes if `exits`."""
+        return [int(status) for status in _read_end(STATE / f"{self.name}.{kind}").split()]
+
+    def read_log(self) -> list[str]:
+        return [line for log in self._logs for line in _read_end(Path(self.name, log)).splitlines()]
+
+
+def _read_end(path: Path) -> str:
+    try:
+        with path.open("rb") as file:
+            file.seek(max(0, path.stat().st_size - _MAX_LOG_BYTES))
+            return file.read().decode(errors="replace")
+    except OSError:
+        return ""
+
+
+def find_similar_line(wanted: str, lines: Sequence[str]) -> int | None:
+    """Return the index of the last line with the wanted words, in order. Numbers, paths and dates may differ."""
+    words = _list_words(wanted)
+    for index in reversed(range(len(lines))):
+        if not words and _mask_numbers(wanted) not in _mask_numbers(lines[index]):
+            continue  # a line such as `E1234 wal.c:17` has no plain word
+        if all(word in lines[index] for word in words):
+            remaining = iter(_list_words(lines[index]))
+            if all(word in remaining for word in words):
+                return index
+    return None
+
+
+def _mask_numbers(line: str) -> str:
+    return re.sub(r"\d+", "0", line)
+
+
+def _list_words(line: str) -> list[str]:
+    # A colour code, as it is or escaped, would otherwise become part of the word after it.
+    plain = re.sub(r"(\x1b|\\x1b)\[[\d;]*m|\\[tnr]", " ", line)
+    tokens = re.findall(r"[\w/$]+(?:[.-][\w/]+)*", plain)
+    return [token for token in tokens if not re.search(r"[\d/$]", token) and token not in _DATE_WORDS.split()]
+
+
+# -- the verdict
+
+
+def _find_fatal_event(symptom: Symptom, observers: Sequence[Observer]) -> str | None:
+    """Describe the exit or the log line of the symptom, if a node has had it."""
+    for observer in observers:
+        events = []
+        if symptom.exit_status is not None:
+            if symptom.exit_status not in observer.read_statuses("exits"):
+                continue
+            events.append(f"exited with status {symptom.exit_status}")
+        if symptom.line is not None:
+            lines = observer.read_log()
+            index = find_similar_line(symptom.line, lines)
+            if index is None:
+                continue
+            events.append(f"printed: {lines[index].strip()[:300]}")
+        if events:
+            return f"{observer.name} {', and '.join(events)}"
+    return None
+
+
+def _collect_answers(symptom: Symptom, observers: Sequence[Observer]) -> dict[str, Answer]:
+    """Return the answer to the first call, by who gave it."""
+    expectation = symptom.expectation or Expectation()
+    answers = {each.name: expectation.abbreviate(each.answers[0]) for each in observers if each.answers}
+    if symptom.calls[0].form != "drained" or len(observers) == 1:
+        return answers
+    if len(answers) < len(observers):
+        return {}  # a silent node may have taken an element
+    # Each element of a queue goes to only one of the nodes.
+    elements = [element for answer in answers.values() for element in answer.value or ()]
+    return {"all nodes together": Answer(elements)}
+
+
+def _judge_answers(symptom: Symptom, observers: Sequence[Observer]) -> Verdict | None:
+    """Return the verdict on the wrong answers, if there are any."""
+    if symptom.expectation is None:
+        return None
+    verdict = None
+    answers = _collect_answers(symptom, observers)
+    for source, answer in answers.items():
+        problems = symptom.expectation.find_problems(answer)
+        same = [problem for problem in problems if problem in symptom.problems or not symptom.problems]
+        if same:
+            return Verdict(REPRODUCED, f"the answer of {source} {', '.join(same[:_MAX_LISTED_PROBLEMS])}")
+        if problems:
+            verdict = Verdict(INCONCLUSIVE, f"the answer of {source} {problems[0]}, but the test had another failure")
+    if symptom.must_agree and len({repr(answer.value) for answer in answers.values()}) > 1:
+        return Verdict(REPRODUCED, "the nodes disagree")
+    return verdict
+
+
+def judge(symptom: Symptom, observers: Sequence[Observer]) -> Verdict:
+    verdict = _judge_observations(symptom, observers)
+    if symptom.doubt and verdict.status != INCONCLUSIVE:
+        return Verdict(INCONCLUSIVE, f"{verdict.reason}, but {symptom.doubt}")
+    return verdict
+
+
+def _judge_observations(symptom: Symptom, observers: Sequence[Observer]) -> Verdict:
+    if event := _find_fatal_event(symptom, observers):
+        return Verdict(REPRODUCED, event)
+    for observer in observers:
+        if observer.read_statuses("prepared") != [0]:
+            return Verdict(INCONCLUSIVE, f"{observer.name} could not be set up")
+        if statuses := observer.read_statuses("exits"):
+            return Verdict(INCONCLUSIVE, f"{observer.name} exited with status {statuses[0]}, unlike in the test")
+    if verdict := _judge_answers(symptom, observers):
+        return verdict
+
+    silent = {observer.name: observer for observer in observers if not observer.answers}
+    for observer in silent.values():
+        if observer.cannot_ask:
+            return Verdict(INCONCLUSIVE, f"{observer.name} could not be asked: {observer.error}")
+    if symptom.silent and all(name in silent for name in symptom.silent):
+        error = silent[symptom.silent[0]].error
+        return Verdict(REPRODUCED, f"{', '.join(symptom.silent)} did not serve within {symptom.limit_s:g} s: {error}")
+    if silent:
+        return Verdict(INCONCLUSIVE, f"{', '.join(silent)} did not answer")
+    return Verdict(NOT_REPRODUCED, "the nodes answered as expected")
+
+
+# -- waiting and printing
+
+
+def _wait_for_setup(symptom: Symptom, observers: Sequence[Observer], limit_s: float) -> bool:
+    """Return whether all nodes were started. One may wait in vain for another, which has already failed."""
+    deadline_s = time.monotonic() + limit_s
+    while time.monotonic() < deadline_s and not _find_fatal_event(symptom, observers):
+        statuses = [status for observer in observers for status in observer.read_statuses("prepared")]
+        if any(statuses):
+            return False
+        if len(statuses) == len(observers):
+            return True
+        time.sleep(_POLL_S)
+    return False
+
+
+def _start_asking(failure: Mapping[str, Any], symptom: Symptom, observers: Sequence[Observer]) -> None:
+    nodes = []
+    for fields in failure["nodes"]:
+        directory = os.path.abspath(fields["name"])
+        nodes.append(Node(**fields, directory=directory, data=f"{directory}/data", log=f"{directory}/node.log"))
+    try:
+        clients = create_clients(json.loads(Path("client.json").read_text(encoding="utf-8")), nodes)
+    except CannotAskError as error:
+        for observer in observers:
+            observer.error = str(error)
+            observer.cannot_ask = True
+        return
+    for index, observer in enumerate(observers):
+        threading.Thread(target=observer.keep_asking, args=(clients[index], symptom.calls), daemon=True).start()
+
+
+def _watch(symptom: Symptom, observers: Sequence[Observer]) -> None:
+    """Wait until the verdict is clear. A wrong answer counts only if it lasts, since a replica may be catching up."""
+    deadline_s = time.monotonic() + symptom.limit_s
+    is_settling = False
+    while time.monotonic() < deadline_s and not _find_fatal_event(symptom, observers):
+        running = [observer for observer in observers if not observer.read_statuses("exits")]
+        if not running:
+            return
+        if not is_settling and all(observer.answers for observer in running):
+            is_settling = True
+            deadline_s = time.monotonic() + symptom.settle_s
+        time.sleep(_POLL_S)
+
+
+def _print_node(symptom: Symptom, observer: Observer) -> None:
+    statuses = observer.read_statuses("exits")
+    if statuses:
+        print(f"{observer.name}: exited with status {statuses[0]}")
+    elif not observer.answers:
+        print(f"{observer.name}: {observer.error}")
+    else:
+        expectation = symptom.expectation or Expectation()
+        for index, answer in enumerate(observer.answers):
+            call = symptom.calls[index]
+            outcome = "is ready" if call.method == STATUS else f"{call} returned {expectation.abbreviate(answer)}"
+            print(f"{observer.name}: {outcome}")
+
+    lines = observer.read_log()
+    fatal_index = None if symptom.line is None else find_similar_line(symptom.line, lines)
+    if fatal_index is not None:
+        # A backtrace may follow, after a dump of the registers.
+        quoted = lines[max(0, fatal_index - 2) :][: 4 * _QUOTED_LINES]
+    elif statuses or not observer.answers:
+        quoted = lines[-_QUOTED_LINES:]
+    else:
+        quoted = []
+    for line in quoted:
+        print(f"    {line[:400]}")
+
+
+def _decode_symptom(fields: Mapping[str, Any]) -> Symptom:
+    calls = [Call(**call) for call in fields["calls"]]
+    expectation = fields["expectation"] and Expectation(**fields["expectation"])
+    return Symptom(**{**fields, "calls": calls, "expectation": expectation})
+
+
+def main() -> None:
+    failure = json.loads(Path("failure.json").read_text(encoding="utf-8"))
+    symptom = _decode_symptom(failure["symptom"])
+    observers = [Observer(node["name"], failure["logs"]) for node in failure["nodes"]]
+    print(f"Expected: {symptom.describe_expected()}", flush=True)
+    if _wait_for_setup(symptom, observers, failure["setup_limit_s"]):
+        _start_asking(failure, symptom, observers)
+        _watch(symptom, observers)
+
+    verdict = judge(symptom, observers)
+    for observer in observers:
+        _print_node(symptom, observer)
+    print(f"{LABELS[verdict.status]}: {verdict.reason}")
+    (STATE / "verdict").write_text(str(verdict.status))
+    sys.stdout.flush()
+    os._exit(0)  # a client library may have threads that never end
+
+
+if __name__ == "__main__":
+    main()

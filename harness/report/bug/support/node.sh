@@ -1,0 +1,17 @@
+# node.sh NODE COMMAND...: run the command in the node's directory and network, and with the node's own /tmp.
+# shellcheck shell=sh
+set -eu
+state=$REPORT/.state/$1
+cd "$REPORT/$1"
+shift
+
+[ -n "$REPORT_ISOLATION" ] || exec "$@"
+[ ! -e "$state.network" ] || set -- nsenter --net="$state.network" "$@"
+
+# Servers keep sockets and locks in /tmp. The machine's entries stay visible, since the program may be one of them.
+if mkdir -m 1777 "$state.tmp" 2>/dev/null; then
+    find /tmp/ -mindepth 1 -maxdepth 1 ! -type s -printf '.machine/%f\0' | xargs -0r ln -st "$state.tmp" || true
+fi
+mkdir -p "$state.tmp/.machine"
+# shellcheck disable=SC2016 # the inner shell expands these
+exec unshare --mount sh -c 'mount -nR /tmp "$0/.machine" && mount -nR "$0" /tmp && exec "$@"' "$state.tmp" "$@"

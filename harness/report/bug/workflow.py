@@ -1,0 +1,115 @@
+"""Assemble a bug report: copy the saved data, write and try the reproducer, write the text, and search for secrets."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.report.bug.document import Document, Reproduction
+from splitbrain.harness.report.bug.layout import choose_layout
+from splitbrain.harness.report.bug.reproducer import SCRIPT, Reproducer
+from splitbrain.harness.report.bug.saved_data import Restart, SavedData
+from splitbrain.harness.report.bug.support.check import Symptom
+from splitbrain.harness.report.bug.symptom import Symptoms
+from splitbrain.harness.report.bug.values import Search, Values
+from splitbrain.harness.report.bug.verification import Verification, verify
+from splitbrain.harness.store import Say
+from splitbrain.harness.stored_runs.run import load_results
+
+
+class Summary(NamedTuple):
+    """What the user should know before sending the report. `damage` names the stored files that were left out."""
+
+    verification: Verification
+    can_verify: bool
+    damage: Sequence[str]
+    search: Search
+
+
+class _Attempt(NamedTuple):
+    restart: Restart
+    symptom: Symptom
+
+
+class BugReport:
+    """The report on the failure that decided a run's verdict. The caller must have confirmed the code of `test`.
+
+    It fills `directory`, which must exist. Raises OSError, and `UsageError` for an error in the adapter.
+    """
+
+    def __init__(self, run: Path, test: Test, directory: Path, say: Say) -> None:
+        self._run = run
+        self._test = test
+        self._directory = directory
+        self._say = say
+        self._results = load_results(run)
+        self._system = test.new_system()
+        self._saved = SavedData(run, self._results, test.nodes, directory)
+        self._layout = choose_layout(test, self._system, self._saved, directory)
+        self._values = Values(self._system, self._layout.nodes, run, self._results, directory)
+        self._reproducer = Reproducer(test, self._system, self._layout, self._values, directory)
+
+    def write(self, verify_limit_s: float | None) -> Summary:
+        """Write the report. With a time limit, first try which crash's data shows the failure."""
+        attempts = self._list_attempts()
+        chosen = attempts[0] if attempts else None
+        obstacle = self._find_obstacle(attempts)
+        if obstacle is None and verify_limit_s is not None:
+            chosen, verification = self._try(attempts, verify_limit_s)
+        else:
+            verification = Verification("not tried", obstacle or f"`{SCRIPT}` has not been run")
+
+        reproduction = Reproduction(verification, self._saved.crashes, self._saved.damage)
+        if chosen is not None:
+            commands = self._reproducer.write(*chosen) if self._reproducer.has_commands() else []
+            reproduction = reproduction._replace(restart=chosen.restart, commands=commands, layout=self._layout)
+        self._saved.remove_unused(reproduction.restart)
+        Document(self._run, self._test, self._system, self._results, self._values, reproduction).write(self._directory)
+
+        shown = verification._replace(reason=self._values.hide(verification.reason))
+        return Summary(shown, obstacle is None, self._saved.damage, self._values.search())
+
+    def _list_attempts(self) -> list[_Attempt]:
+        """Return the attempts that can show the failure, or else one that at least starts the nodes on their data."""
+        check = self._results.find_deciding_failure()
+        restarts = self._saved.list_restarts(check)
+        if not restarts:
+            return []
+        symptoms = Symptoms(self._run, self._test, self._system, self._results, check)
+        if symptoms.damage:
+            self._saved.damage.append(symptoms.damage)
+        attempts = [_Attempt(restart, symptoms.describe(restart)) for restart in restarts]
+        return [attempt for attempt in attempts if attempt.symptom.doubt is None] or attempts[:1]
+
+    def _find_obstacle(self, attempts: Sequence[_Attempt]) -> str | None:
+        """Return why no script can be run here, if so."""
+        if not attempts:
+            return "no data was saved at a crash before the failure, so there is nothing to start the nodes on"
+        if self._layout.foreign_place:
+            return f"the nodes' commands are meant for {self._layout.foreign_place}"
+        return None
+
+    def _try(self, attempts: Sequence[_Attempt], limit_s: float) -> tuple[_Attempt, Verification]:
+        """Return the first attempt that shows the failure, or else the first of all."""
+        deadline_s = time.monotonic() + limit_s
+        remaining_s = limit_s
+        misses: list[Verification] = []
+        for attempt in attempts:
+            crash = attempt.restart.crash
+            self._say(f"running {SCRIPT} on the data from {crash.time:.1f} s ({len(misses) + 1} of {len(attempts)})")
+            self._reproducer.write(*attempt)
+            verification = verify(self._directory, self._run, self._values.needed, remaining_s)
+            if verification.outcome != "not reproduced":
+                return attempt, verification
+            misses.append(verification)
+            remaining_s = deadline_s - time.monotonic()
+            if remaining_s <= 0:
+                break
+
+        reason = misses[0].reason
+        if len(attempts) > 1:
+            reason += f" (the data of {len(misses)} of {len(attempts)} crashes was tried)"
+        return attempts[0], misses[0]._replace(reason=reason)
