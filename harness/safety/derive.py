@@ -23,11 +23,16 @@ CREDENTIAL_KEY = (
 
 _QUOTED = r"""(?P<quote>["'])(?P<value>(?:\\.|(?P=quote){2}|(?!(?P=quote))[^\\\n])+)(?P=quote)"""
 _CREDENTIALS = (
-    r"""://[^\s:/"']*:(?!\d+[/,])(?P<value>[^\s/"]+?)@(?=[^\s@/",]*(?:[\s/",]|$))""",  # kv://app:VALUE@host
+    # kv://app:VALUE@host, even with an unescaped `/` or `@`, but not kv://host:80/me@home
+    r"""://[^\s:/"'\[]*:(?!\d+[/,"'])(?P<value>(?:(?!://|",)\S){1,2000}?)"""
+    r"""@(?=[\w.:%${}\[\]-]*(?:[/?,;"'][^\s@]*)?(?:\s|$|://))""",
+    r"""://[^\s:/"']*:(?P<value>[^\s/"@]+)@""",  # the same, with another `@` later in the word
     r"://(?P<value>[\w-]{16,})@",  # https://VALUE@host
     r"\w:(?P<value>[^\s:]+)@(?:tcp|unix)\(",  # app:VALUE@tcp(host)
     r"""(?<!\S)(?:-u|--user|--auth)[ =]['"]?[a-z][\w.-]*:(?P<value>[^\s'"]+)""",  # --user app:VALUE
-    r"\b(?-i:Bearer|Basic) (?P<value>(?![a-z]+\b)[\w.~+/-]{8,}=*)",  # Bearer VALUE
+    # A single letter means a password only to some programs: mysql -pVALUE, redis-cli -a VALUE
+    r"""\b(?:(?:mysql|mariadb)[\w-]* (?:\S+ ){0,30}?(?-i:-p)|-cli (?:\S+ ){0,30}?-a )['"]?(?P<value>[^\s'"]+)""",
+    r"\b(?-i:Bearer|Basic) (?P<value>(?![a-z]+(?:\s|$))[\w.~+/-]{8,}=*)",  # Bearer VALUE
     rf"""{CREDENTIAL_KEY}["']?[ \t]*[=:][ \t]*{_QUOTED}""",  # "password": "VALUE"
     rf"(?:{CREDENTIAL_KEY}|identified by)[ \t]+{_QUOTED}",  # PASSWORD 'VALUE'
     rf"""["']--[\w.-]*{CREDENTIAL_KEY}["'],\s*{_QUOTED}""",  # "--password", "VALUE"
@@ -104,13 +109,22 @@ def _unescape(text: str) -> str:
         return re.sub(r"\\(.)", r"\1", text)
 
 
+def _read_basic_password(text: str) -> str:
+    try:
+        return base64.b64decode(text, validate=True).decode().partition(":")[2] or text
+    except ValueError:
+        return text
+
+
 DECODINGS: dict[str, Callable[[str], str]] = {
     "from-url": unquote,
     "from-url-query": unquote_plus,
     "from-backslash": _unescape,
     "from-sql": lambda text: text.replace("''", "'"),
     "from-html": html.unescape,
+    "from-basic": _read_basic_password,
 }
+"""Each returns the text as it is if that is not in its form."""
 
 _STEPS: dict[str, Callable[..., str]] = {
     **ESCAPINGS,

@@ -27,7 +27,7 @@ Variable = tuple[str, str]
 _RESERVED_NAMES = ("REPORT", "NEWLINE")
 """The script of a report sets these."""
 _CODE_SUFFIXES = (".py", ".lua", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".go", ".rs", ".java", ".c", ".exs")
-_PLACEHOLDER = r"\$[A-Z_\d]+|\$[a-z_]+|\$[({].*|.*\{[\w.\[\]'\"()!]*\}.*|\{\{.*|%(?:\(\w+\))?s|<\w+>|\*+"
+_PLACEHOLDER = r"\$[A-Z_\d]+|\$[a-z_]+|\$[({].*|\{[\w.\[\]'\"()!]*\}.*|\{\{.*|%(?:\(\w+\))?s|<\w+>|\*+"
 """What stands for a credential in a script or a template, such as `$PASSWORD`, `{self.password}` or `%s`."""
 
 
@@ -79,12 +79,13 @@ class Inventory:
 
     def add_setting(self, name: str, text: str) -> None:
         """Add what is secret in a value that is written in the code, or computed by it."""
-        if is_secret(name, text) and "://" not in text:
+        if is_secret(name, text):
             if not _is_filler(self._mask_known(text)):
                 self._add(name, text, Secrecy.CERTAIN)
             return
         self.add_text(text, prefix=f"{name}_")
-        if not is_incidental(name) and not is_setting(text) and looks_random(self._mask_known(text)):
+        is_harmless = is_incidental(name) or is_setting(text) or name.endswith(("_ID", "_UUID"))
+        if not is_harmless and looks_random(self._mask_known(text)):
             self._add(name, text, Secrecy.POSSIBLE)
 
     def add_command(self, words: Sequence[str]) -> None:
@@ -96,7 +97,8 @@ class Inventory:
             if match:
                 self._add_credentials(option, [Credential(match.start("value"), match["value"], match["key"])])
             else:
-                self.add_text(f"{previous} {word}" if previous.startswith("-") else word)
+                self.add_text(word)
+        self.add_text(" ".join(words))
 
     def add_file(self, name: str, text: str) -> None:
         """Add the credentials in a configuration file or a program, or all of a file that holds only a secret."""
@@ -119,7 +121,8 @@ class Inventory:
         masked = self._mask_known(text)
         for credential in filter(_is_plausible, credentials):
             unknown = masked[credential.start : credential.start + len(credential.text)]
-            if not _is_filler(unknown):
+            is_known = any(self._is_known(decode(credential.text), Secrecy.CERTAIN) for decode in DECODINGS.values())
+            if not is_known and not _is_filler(unknown):
                 self._add(prefix + credential.key.upper(), credential.text, Secrecy.CERTAIN, is_escaped=True)
 
     def _mask_known(self, text: str) -> str:
@@ -137,7 +140,8 @@ class Inventory:
         parts = list(_list_parts(variable))
         if is_escaped:
             parts += _list_decoded(variable)
-        for value in map(self._review, [variable, *parts]):
+        lines = [line for value in (variable, *parts) for line in _list_lines(value)]
+        for value in map(self._review, [variable, *parts, *lines]):
             if value is not None and not self._is_known(value.text, value.secrecy):
                 self.values.append(value)
 
@@ -155,12 +159,15 @@ class Inventory:
         return any(value.text == text and value.secrecy is secrecy for value in self.values)
 
 
-def _list_parts(variable: Value) -> Iterator[Value]:
-    """Yield what a program may print or pass on by itself: the lines of a value, and the credentials in it."""
-    for index, line in enumerate(variable.text.splitlines()):
-        if line.strip() != variable.text.strip():
-            yield Value(variable.name, line, variable.secrecy, variable, (f"line:{index}",))
+def _list_lines(value: Value) -> Iterator[Value]:
+    """A log has each line of a value in a line of its own."""
+    for index, line in enumerate(value.text.splitlines()):
+        if line.strip() != value.text.strip():
+            yield Value(value.name, line, value.secrecy, value.variable, (*value.steps, f"line:{index}"))
 
+
+def _list_parts(variable: Value) -> Iterator[Value]:
+    """Yield the credentials in a value, which a program may print or pass on by themselves."""
     credentials = enumerate(find_credentials(variable.text))
     steps = [f"credential:{index}" for index, credential in credentials if _is_plausible(credential)]
     has_user = re.fullmatch(r"[a-z][a-z\d_.-]+[:/][^/].*", variable.text)  # `app:VALUE` or `app/VALUE`

@@ -17,6 +17,8 @@ _CUT = r"(?:[\\%&][\w#\\]{0,5}|\ufffd)? ?(?:\.\.\.|…)"
 _BOUNDARY = r"(?:\A|[^A-Za-z0-9]|\\[a-z]|(?:%|%25|\\x|\\u00)[0-9A-Fa-f]{2}|\[[\d;]*m|-[a-z])\Z"
 """What may precede a word: `=`, an escape such as `%3D`, a colour such as `[1m`, or an option such as `-p`."""
 _CONTEXT_LENGTH = 12
+_MAX_LINE_LENGTH = 10_000
+_ONLY_WORDS = bytes(byte if bytes([byte]).isalnum() else ord(" ") for byte in range(256))
 
 
 class Value(NamedTuple):
@@ -53,7 +55,8 @@ class Matcher:
     def find_all(self, text: str) -> list[Match]:
         """Return the matches from left to right, including those of complete values within others."""
         matches = set()
-        for anchor in [anchor for anchor in self._by_anchor if anchor in text]:
+        words = _condense(text) if len(text) > _MAX_LINE_LENGTH else text
+        for anchor in [anchor for anchor in self._by_anchor if anchor in words]:
             for finder, value in self._by_anchor[anchor]:
                 for span in finder.find(text):
                     is_complete = span.part == finder.value
@@ -79,6 +82,12 @@ class Matcher:
 
     def _order(self, match: Match) -> tuple[int, ...]:
         return match.start, -match.end, not match.is_complete, self._ranks[match.value]
+
+
+def _condense(text: str) -> str:
+    """Return each run of ASCII letters and digits once. Of a log or a data file, this leaves little to search."""
+    words = text.encode("ascii", "replace").translate(_ONLY_WORDS).split()
+    return b" ".join(set(words)).decode()
 
 
 def _create_finders(value: Value) -> list[Finder]:

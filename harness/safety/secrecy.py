@@ -20,7 +20,7 @@ _SECRET_NAME = (
 )
 """Found in `db password` and `apikey`, but not in `keyspace`, `git author` or `ping interval`."""
 _SETTING_NAME = (
-    r"\b(?:file|path|dir|sock|method|mode|type|mechanisms?|plugin|algorithm|enabled?|user|username|host|port"
+    r"\b(?:file|path|dir|sock|method|mode|type|mechanisms?|plugin|algorithm|enabled?|user|username|host|port|ur[il]"
     r"|size|length|bytes|count|limit|timeout|interval|ttl|ms|seconds|prefix|cluster token)$|\b(?:max|min|num) "
 )
 """Found in `password file` and `max keys`, which only say something about secrets or keys."""
@@ -82,9 +82,9 @@ def judge_variable(name: str, value: str) -> Secrecy | None:
         return None
 
     is_phrase = re.fullmatch(r"[A-Za-z][a-z_. -]+", value) and len(value) < _MIN_PHRASE_LENGTH
-    is_address = re.fullmatch(r"(?:\w+://)?(?:localhost|\d+\.[\d.]+)(?::\d+)?/?", value)  # http://127.0.0.1:80
+    is_number_or_address = re.fullmatch(r"(?:\w+://)?(?:localhost|[\d.]+)(?::\d+)?/?", value)  # http://127.0.0.1:80
     is_path_or_option = value.startswith(("/", "./", "-")) and not looks_random(value)
-    if is_incidental(name) or is_setting(value) or is_phrase or is_address or is_path_or_option:
+    if is_incidental(name) or is_setting(value) or is_phrase or is_number_or_address or is_path_or_option:
         return Secrecy.PERSONAL
     return Secrecy.POSSIBLE
 

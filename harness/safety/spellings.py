@@ -75,7 +75,6 @@ def list_encodings(value: str) -> list[str]:
     """Return the spellings in which letters and digits are changed too."""
     data = os.fsencode(value)
     encodings = [encode(value) for encode in ENCODINGS.values()]
-    encodings += ["%" + data.hex("%"), "%" + data.hex("%").upper()]
     # Within a longer text, such as `user:password`, the value may begin at any of the three bytes of a base64 group.
     # The digits at its ends also depend on its neighbours.
     for shift, first_digit in enumerate((0, 2, 3)):

@@ -44,8 +44,9 @@ def gather_run_values(system: System, names: Sequence[str], run: Path) -> Invent
     The adapter is not asked for commands and files, because it might then write to the directories of the run's nodes.
     """
     inventory = _gather_outer_values(system, names)
+    places = [str(run / name) for name in names]
     for name, value in list_variables(system, names, run):
-        _add_variable(inventory, name, value, run)
+        _add_variable(inventory, name, value, places)
     return inventory
 
 
@@ -55,10 +56,10 @@ def gather_values(system: System, nodes: Sequence[NodeDescription]) -> Inventory
     programs = [os.path.basename(command[0]) for command in commands]
     inventory = _gather_outer_values(system, [*programs, *(node.location.name for node in nodes)])
 
+    places = [place for node in nodes for place in (node.location.directory, node.location.address)]
     for node in nodes:
-        root = Path(node.location.directory).parent
         for name, value in node.read_variables().items():
-            _add_variable(inventory, name, str(value), root)
+            _add_variable(inventory, name, str(value), places)
     for command in commands:
         inventory.add_command(command)
     for node in nodes:
@@ -73,8 +74,9 @@ def gather_values(system: System, nodes: Sequence[NodeDescription]) -> Inventory
     return inventory
 
 
-def _add_variable(inventory: Inventory, name: str, value: str, root: Path) -> None:
-    if f"{root}/" in value:  # the path of a node's file may look random, or have a name such as `TLS_KEY`
+def _add_variable(inventory: Inventory, name: str, value: str, places: Sequence[str]) -> None:
+    # A path or a list of peers is no secret, even if it looks random or has a name such as `TLS_KEY`.
+    if any(place in value for place in places):
         inventory.add_text(value, prefix=f"{name}_")
     else:
         inventory.add_setting(name, value)
