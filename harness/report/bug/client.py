@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import inspect
 import os
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.nodes.location import to_argv
 from splitbrain.harness.nodes.timeouts import Timeouts
-from splitbrain.harness.report.bug.support.clients import STATUS, Call
+from splitbrain.harness.report.bug.support.clients import ANY_KEY, Call
 from splitbrain.harness.report.bug.values import Values
 from splitbrain.harness.systems import builtin
 from splitbrain.harness.systems.base import System
@@ -33,12 +35,12 @@ SOURCE_SUFFIXES = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".pl", ".lua", ".p
 class ReportClient(NamedTuple):
     """`settings` are for `support.clients.create_clients`, and `calls` are those that this client can make.
 
-    `commands` has each node's argument of `ask_with`. The shell commands in `preparation` complete the copied files.
+    `commands` has each node's calls of `ask_with`. The shell commands in `preparation` complete the copied files.
     """
 
     settings: Mapping[str, object]
     calls: Sequence[Call]
-    commands: Mapping[str, Sequence[str]] = {}
+    commands: Mapping[str, Sequence[Sequence[str]]] = {}
     preparation: Sequence[str] = ()
 
 
@@ -51,33 +53,32 @@ class ClientWriter:
         self._values = values
         self._folder = directory / _FOLDER
 
-    def write(self, calls: Sequence[Call], program: ClientCommand | None, needs_all: bool) -> ReportClient:
-        """Return the best client for the calls. Unless it `needs_all`, it is enough to make the first."""
-        read = calls[0]
-        is_plain_read = read.method in ("read", "scan") and (len(calls) == 1 or not needs_all)
-        command = self._ask_read_command(read, program)
+    def write(self, calls: Sequence[Call], program: ClientCommand | None, needs_updates: bool) -> ReportClient:
+        """Return the best client for the calls. Unless it `needs_updates`, one that only reads is as good."""
+        reads = [call for call in calls if call.form != "update"]
+        command = self._ask_read_commands(reads, program) if reads else None
+        is_plain_read = calls[0].method in ("read", "scan") and (len(reads) == len(calls) or not needs_updates)
         if command and is_plain_read:
             return command  # maintainers trust their own client most
         copy = self._copy_program(program, calls) if program else self._copy_adapter(calls)
         return copy or command or ReportClient({"kind": "none"}, calls)
 
-    def _ask_read_command(self, read: Call, program: ClientCommand | None) -> ReportClient | None:
-        # The key comes from a stored run, which is not trusted. So only a number may become part of a command.
-        key = 0 if read.method == STATUS else read.register
-        if not isinstance(key, int):
+    def _ask_read_commands(self, reads: Sequence[Call], program: ClientCommand | None) -> ReportClient | None:
+        # A key comes from a stored run, which is not trusted. So only a number may become part of a command.
+        if not all(isinstance(read.register, int) for read in reads):
             return None
         # A built-in command knows only where the built-in client stores a key.
         has_own_client = program is not None or self._is_own("client") or self._is_own("open_client")
         if has_own_client and not self._is_own("read_command"):
             return None
 
-        commands = {}
-        for node in self._nodes:
-            command = ask_adapter(self._system, "read_command", node.location, key)
+        commands = defaultdict[str, list[Sequence[str]]](list)
+        for node, read in product(self._nodes, reads):
+            command = ask_adapter(self._system, "read_command", node.location, read.register)
             if command is None:
                 return None
-            commands[node.location.name] = to_argv(command)
-        return ReportClient({"kind": "command"}, [read], commands)
+            commands[node.location.name].append([str(read.register), *to_argv(command)])
+        return ReportClient({"kind": "command"}, reads, commands)
 
     def _is_own(self, method: str) -> bool:
         return not getattr(self._system, method).__module__.startswith("splitbrain.")
@@ -99,7 +100,7 @@ class ClientWriter:
                 words.append(f"./{path.name}")
             else:
                 words.append(str(path))
-        commands = {node.location.name: words for node in self._nodes}
+        commands = {node.location.name: [[ANY_KEY, *words]] for node in self._nodes}
         return ReportClient({"kind": "program"}, calls, commands, preparation)
 
     def _copy_adapter(self, calls: Sequence[Call]) -> ReportClient | None:

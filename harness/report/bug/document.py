@@ -8,19 +8,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.disk_layer.operations import DURABLE
 from splitbrain.harness.checks.exercised import SIZES
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.failures.signature import signature_of
-from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.report.bug.layout import Layout
 from splitbrain.harness.report.bug.reproducer import SCRIPT
 from splitbrain.harness.report.bug.saved_data import Restart
 from splitbrain.harness.report.bug.values import Values
 from splitbrain.harness.report.bug.verification import Verification
+from splitbrain.harness.report.bug.wording import describe_promise, drop_references, explain_faults
 from splitbrain.harness.report.campaign.markdown import render_code_block
 from splitbrain.harness.report.crash_text import (
     describe_crash,
@@ -30,14 +29,13 @@ from splitbrain.harness.report.crash_text import (
 )
 from splitbrain.harness.report.text import meaning, omit_middle
 from splitbrain.harness.safety import escape
-from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, read_isolation_level
+from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none
 from splitbrain.harness.systems import SYSTEMS
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.program import describe_programs
 from splitbrain.harness.timeline.crash_choice import choose_reported_crashes
 from splitbrain.harness.timeline.entry import TimelineEntry
 from splitbrain.harness.timeline.excerpt import merge_timeline, select_excerpt
-from splitbrain.harness.workloads import WORKLOADS
 
 README = "README.md"
 _TIMELINE = "timeline.txt"
@@ -48,17 +46,12 @@ _LAST_CRASHES = 2
 _EARLIER_EVENTS = 8
 """How many events before the first evidence are among the steps."""
 
-_PROMISES = {
-    "recovery": "Once all faults have ended, the nodes start again and serve their clients.",
-    "exits": "No node crashes by itself.",
-    "invariants": "The nodes keep Raft's guarantees.",
-    "log-patterns": "No node logs a fatal error.",
-}
 _VERIFICATIONS = {
     "reproduced": f"**Reproduced** by `{SCRIPT}`:",
     "not reproduced": f"**Not reproduced.** `{SCRIPT}` was run, and did not show the failure:",
     "not tried": "**Not verified.** A reproduction was not tried:",
 }
+_TITLES = {"linearizable": "Counterexample", "exits": "Exits of nodes"}
 _NOTATION = (
     "Each operation has the times of its call and its return, and then `client: name [key] argument -> result "
     "@version`. The one marked `>` contradicts the others."
@@ -126,7 +119,7 @@ class Document:
 
     def _hide(self, text: str) -> str:
         """Return the line without the values of variables, and without paths that only the run's directory has."""
-        text = re.sub(r" \(history\.jsonl:\d+\)", "", text)  # such as " (history.jsonl:17)" after an operation
+        text = drop_references(text, _TIMELINE)
         text = text.replace(self._run_prefix, "")
         return self._values.hide(text)
 
@@ -146,8 +139,9 @@ class Document:
     def _summarize(self) -> Iterator[str]:
         hint = self._results.find_hint(self._check)
         happened = self._failed[self._check].reason.replace(hint, "")
+        model = convert_or_none(self._failed[self._check].get_field("model"), str)
         yield f"# {self._text(self._system.name)}: {self._text(self._name_failure())}"
-        yield f"**Promised:** {self._text(self._describe_promise())}"
+        yield f"**Promised:** {self._text(describe_promise(self._run, self._test, self._check, model))}"
         yield f"**Happened:** {self._text(happened)}"
         verification = self._reproduction.verification
         yield f"{_VERIFICATIONS[verification.outcome]} {self._text(verification.reason.rstrip('.'))}."
@@ -187,18 +181,6 @@ class Document:
         versions += [f"{name} {version}" for name, version in results.versions.items()]
         return versions
 
-    def _describe_promise(self) -> str:
-        if self._check != "linearizable":
-            return _PROMISES.get(self._check, f"The check {self._check} passes.")
-        model = convert_or_none(self._failed[self._check].get_field("model"), str) or self._test.workload
-        promise = name_promise(model, self._test.consistency or None, read_isolation_level(self._run))
-        about = WORKLOADS.find(self._test.workload).about or self._test.workload
-        if promise == "history":  # the promise has no name, so only the workload can describe it
-            return f"Workload: {about}."
-        if promise == "linearizable":
-            promise += " (each operation takes effect once, between its call and its reply)"
-        return f"The history is {promise}. Workload: {about}."
-
     def _describe_steps(self, highlights: Sequence[TimelineEntry]) -> Iterator[str]:
         events = [entry for entry in highlights if entry.kind != "output"]
         evidence_indexes = [index for index, entry in enumerate(events) if entry.is_evidence]
@@ -215,10 +197,8 @@ class Document:
         yield self._block(map(str, steps))
 
         times_s = {step.time_s for step in steps}
-        shown_faults = {row.fault for row in self._results.fault_rows if row.begin in times_s}
-        if shown_faults:
-            glossary = [f"`{name}` {fault_type(name).about.does}" for name in sorted(shown_faults)]
-            yield "\n".join(f"- {self._text(item)}." for item in glossary)
+        if glossary := explain_faults([row for row in self._results.fault_rows if row.begin in times_s]):
+            yield "\n".join(f"- {self._text(sentence)}" for sentence in glossary)
 
     def _drop_earlier_events(self, events: Sequence[TimelineEntry], first: int) -> list[TimelineEntry]:
         """Return the events from that index on, after the faults that were still active then."""
@@ -233,7 +213,8 @@ class Document:
         for name, check in self._failed.items():
             if not check.detail:
                 continue
-            yield "## Counterexample" if name == "linearizable" else f"## Check {self._text(name)}"
+            title = _TITLES.get(name, f"What the check `{name}` found")
+            yield f"## {self._text(title)}"
             # The kind of violation does not tell, since a custom check may also quote a table of operations.
             has_marked_operation = "\n  > " in check.detail
             if has_marked_operation:

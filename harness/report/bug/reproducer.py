@@ -59,14 +59,14 @@ class Reproducer:
     def write(self, restart: Restart, symptom: Symptom) -> list[str]:
         """Write the script and its files, in place of any earlier ones, and return the script's commands."""
         writer = ClientWriter(self._system, self._layout.nodes, self._values, self._directory)
-        client = writer.write(symptom.calls, self._test.client_command, needs_all=bool(symptom.silent))
+        client = writer.write(symptom.calls, self._test.client_command, needs_updates=bool(symptom.silent))
         if symptom.silent and client.calls != symptom.calls:
             symptom = symptom._replace(doubt=symptom.doubt or "this script cannot try an update")
 
         body = [*client.preparation, *self._write_failure(symptom, client), *self._format_network()]
         for node in self._layout.nodes:
             name = node.location.name
-            commands = self._format_node(node, restart.data.get(name), client.commands.get(name))
+            commands = self._format_node(node, restart.data.get(name), client.commands.get(name, ()))
             body += ["(", *(f"    {command}" for command in commands), ") &"]
 
         lines = ["set -e", ". ./support/cluster.sh", *self._format_guard(), self._format_entry()]
@@ -83,6 +83,7 @@ class Reproducer:
         encoded = symptom._asdict()
         encoded["calls"] = [call._asdict() for call in client.calls]
         encoded["expectation"] = symptom.expectation and symptom.expectation._asdict()
+        encoded["control"] = symptom.control and symptom.control._asdict()
         fields = ("name", "address", "port", "peer_port", "python", "member", "joins")
         failure = {
             "symptom": self._hide_strings(encoded),
@@ -122,7 +123,7 @@ class Reproducer:
         hosts = [f"{location.name}={location.address}" for location in locations]
         return [shlex.join(["connect", self._layout.client_address, *hosts])]
 
-    def _format_node(self, node: NodeDescription, data: NodeData | None, client: Sequence[str] | None) -> list[str]:
+    def _format_node(self, node: NodeDescription, data: NodeData | None, clients: Sequence[Sequence[str]]) -> list[str]:
         """Write the node's files, and return the commands that set it up, replace its data and start it."""
         directory = Path(node.location.directory)
         lines = [shlex.join(["select_node", node.location.name])]
@@ -130,8 +131,7 @@ class Reproducer:
         for path, text in files.items():
             if path.is_relative_to(directory):
                 lines += self._values.write_file(path, text)
-        if client:
-            lines.append(f"ask_with {self._quote(client)}")
+        lines += [f"ask_with {self._quote(client)}" for client in clients]
         lines += [f"run {self._format_command(node, command)}" for command in node.read_setup_commands()]
 
         is_upgraded = data is not None and data.is_upgraded

@@ -27,9 +27,9 @@ from splitbrain.harness.report.bug.expectation import (
     split_by_key,
 )
 from splitbrain.harness.report.bug.saved_data import Restart
-from splitbrain.harness.report.bug.support.answers import Expectation
+from splitbrain.harness.report.bug.support.answers import Answer, Expectation
 from splitbrain.harness.report.bug.support.check import Symptom
-from splitbrain.harness.report.bug.support.clients import STATUS, Call
+from splitbrain.harness.report.bug.support.clients import STATUS_CALL, Call
 from splitbrain.harness.run.data import create_workload, get_padding
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.logs import find_cited_line
@@ -61,7 +61,7 @@ class Symptoms:
         self._check = check
         self._workload = create_workload(test, system)
         self._violation = find_violation(results, check) or Violation()
-        self._default = Symptom([Call(STATUS)], max(test.recovery_limit_s, _MIN_LIMIT_S), _CATCH_UP_S)
+        self._default = Symptom([STATUS_CALL], max(test.recovery_limit_s, _MIN_LIMIT_S), _CATCH_UP_S)
 
         events = read_events(run / HISTORY) or []
         self._events = [event for event in events if event.process != NEMESIS]
@@ -91,7 +91,7 @@ class Symptoms:
         return symptom
 
     def _give_up(self, doubt: str) -> Symptom:
-        return self._default._replace(calls=self._choose_reads() or [Call(STATUS)], doubt=doubt)
+        return self._default._replace(calls=self._choose_reads() or [STATUS_CALL], doubt=doubt)
 
     # -- exits and log lines
 
@@ -131,7 +131,7 @@ class Symptoms:
     def _watch_under_traffic(self) -> Symptom:
         """Return a symptom with a read and an update, since a node may fail only when it serves them."""
         calls = [*self._choose_reads(), *self._choose_updates()]
-        return self._default._replace(calls=calls or [Call(STATUS)], settle_s=_DELAY_S)
+        return self._default._replace(calls=calls or [STATUS_CALL], settle_s=_DELAY_S)
 
     # -- nodes that do not serve
 
@@ -188,9 +188,10 @@ class Symptoms:
     def _describe_wrong_answer(self, restart: Restart) -> Symptom:
         """Return the symptom of the first key of the counterexample on which the saved data can be wrong."""
         doubtful = None
+        window = {(call.process, call.call_time) for call in self._violation.window}
         for key, operations in self._by_key.items():
             history = KeyHistory(key, operations, restart.crash.time * 1e9, restart.latest_s * 1e9)
-            cited = self._select_cited(operations)
+            cited = [op for op in operations if not window or (op.process, op.call_time) in window]
             if not cited:
                 continue
             later = [op for op in cited if (op.return_time or math.inf) > history.earliest_ns]
@@ -199,14 +200,24 @@ class Symptoms:
                 continue
             symptom = self._tie_to_run(question, history, later, restart)
             if symptom.doubt is None:
-                return symptom
+                return self._add_control(symptom, history)
             doubtful = doubtful or symptom
         return doubtful or self._give_up("this script cannot tell which answers would be wrong")
 
-    def _select_cited(self, operations: Sequence[Operation]) -> list[Operation]:
-        """Return those that are in the counterexample; all if the violation has none."""
-        window = {(call.process, call.call_time) for call in self._violation.window}
-        return [op for op in operations if not window or (op.process, op.call_time) in window]
+    def _add_control(self, symptom: Symptom, suspect: KeyHistory) -> Symptom:
+        """Also ask about a key that was written only before the crash, and that all later reads found intact."""
+        for key, operations in self._by_key.items():
+            later = [op for op in operations if (op.return_time or math.inf) > suspect.earliest_ns]
+            question = choose_question(self._workload, suspect._replace(key=key, operations=operations))
+            if key == suspect.key or question is None:
+                continue
+            call, expectation = question
+            answers = list(list_answers(call, later))
+            is_only_read = 0 < len(answers) == sum(op.status != "fail" for op in later)
+            has_content = bool(expectation.find_problems(Answer(None)))
+            if is_only_read and has_content and not any(map(expectation.find_problems, answers)):
+                return symptom._replace(calls=[*symptom.calls, call], control=expectation)
+        return symptom
 
     def _tie_to_run(
         self, question: Question, history: KeyHistory, later: Sequence[Operation], restart: Restart

@@ -71,6 +71,21 @@ NATS has no setting for the size of a block. It takes a quarter of the stream's 
 have the stream refuse writes after 128 kB. With these limits, the capacity that it computes wraps around to 0.
 """
 
+_READ = """\
+import asyncio, contextlib, sys, nats, nats.js.errors
+async def read(url, stream, subject, which):
+    manager = (await nats.connect(url, allow_reconnect=False, max_reconnect_attempts=1, reconnect_time_wait=0)).jsm()
+    await manager.stream_info(stream)
+    values, sequence = [], 1
+    with contextlib.suppress(nats.js.errors.NotFoundError):
+        while True:
+            message = await manager.get_msg(stream, seq=sequence, subject=subject, next=True)
+            values.append((message.data or b"").decode())
+            sequence = message.seq + 1
+    print(*(values if which == "all" else values[-1:]), sep="\\n")
+asyncio.run(read(*sys.argv[1:]))"""
+"""The command-line client of NATS is a separate download, so this uses its Python library."""
+
 _CONFIGURATION = """
 server_name: {node.name}
 listen: "0.0.0.0:{node.port}"
@@ -136,6 +151,15 @@ class Nats(InstalledSystem):
         with socket.create_connection((node.address, node.port), choose_socket_timeout_s(self)) as connection:
             greeting = connection.makefile("rb").readline()
         return str(json.decode(greeting.removeprefix(b"INFO"))["version"])
+
+    def read_command(self, node: NodeLocation, key: int) -> list[str] | None:
+        """Return the command with which a bug report reads a register, or all records of a log."""
+        if "put" in self.workload_calls:
+            return None
+        is_log = "poll" in self.workload_calls
+        stream, prefix = (_LOG_STREAM, _LOG_PREFIX) if is_log else (_STREAM, _SUBJECT_PREFIX)
+        url = f"nats://{node.address}:{node.port}"
+        return [node.python, "-c", _READ, url, stream, f"{prefix}{key}", "all" if is_log else "last"]
 
     def client(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> NatsClient:
         is_direct = self.tuning["reads"] == "direct"

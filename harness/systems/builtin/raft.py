@@ -191,6 +191,10 @@ class Raft(System, HasCaveats):
     async def join(self, environment: Connections) -> None:
         """Do nothing: the nodes know their peers from the start."""
 
+    def read_command(self, node: NodeLocation, key: int) -> list[str]:
+        """Return the command with which a bug report reads a key."""
+        return [node.python, "-m", f"{__package__}.raft_read", node.name, node.address, str(node.port), str(key)]
+
     def open_client(self, environment: Connections, node: Node, timeout_s: float) -> RaftClient:
         return RaftClient(environment, node, timeout_s)
 

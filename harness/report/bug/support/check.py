@@ -27,6 +27,7 @@ _POLL_S = 0.05
 _RETRY_S = 0.2
 _MAX_LOG_BYTES = 1 << 20
 _QUOTED_LINES = 12
+_MAX_FATAL_LINES = 60
 _MAX_LISTED_PROBLEMS = 5
 _DATE_WORDS = "Mon Tue Wed Thu Fri Sat Sun Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec AM PM UTC"
 
@@ -38,6 +39,8 @@ class Symptom(NamedTuple):
     - The nodes `silent` never complete the `calls`.
     - The answer to the first call breaks the `expectation`, with one of the `problems` if any are known.
     - The nodes disagree on that answer, although they `must_agree`.
+    - Some node's answer to the second call meets the `control`. It is about a key that survived in the test, and so
+      tells a lost update from a node that has not loaded its data at all.
 
     Nodes get `limit_s` to answer, and are watched for `settle_s` more. A `doubt` says why a match would prove nothing.
     """
@@ -51,12 +54,18 @@ class Symptom(NamedTuple):
     expectation: Expectation | None = None
     problems: Sequence[str] = ()
     must_agree: bool = False
+    control: Expectation | None = None
     doubt: str | None = None
+
+    @property
+    def is_fatal(self) -> bool:
+        return self.exit_status is not None or self.line is not None
 
     def describe_expected(self) -> str:
         if self.expectation is not None:
             agreement = ", and the same at every node" if self.must_agree else ""
-            return f"{self.calls[0]} returns {self.expectation}{agreement}"
+            control = f"; as a control, {self.calls[1]} returns {self.control}" if self.control else ""
+            return f"{self.calls[0]} returns {self.expectation}{agreement}{control}"
         if self.line is not None and self.exit_status is None:
             return "no node logs a fatal error"
         return "every node keeps running, and answers"
@@ -171,15 +180,21 @@ def _judge_answers(symptom: Symptom, observers: Sequence[Observer]) -> Verdict |
     """Return the verdict on the wrong answers, if there are any."""
     if symptom.expectation is None:
         return None
+    if symptom.control is not None:
+        controls = [symptom.control.abbreviate(observer.answers[1]) for observer in observers if observer.answers]
+        if controls and all(map(symptom.control.find_problems, controls)):
+            return Verdict(INCONCLUSIVE, f"{symptom.calls[1]} returned {controls[0]}, but that key survived the test")
+
     verdict = None
     answers = _collect_answers(symptom, observers)
     for source, answer in answers.items():
         problems = symptom.expectation.find_problems(answer)
         same = [problem for problem in problems if problem in symptom.problems or not symptom.problems]
+        subject = f"the answer of {source} to {symptom.calls[0]}"
         if same:
-            return Verdict(REPRODUCED, f"the answer of {source} {', '.join(same[:_MAX_LISTED_PROBLEMS])}")
+            return Verdict(REPRODUCED, f"{subject} {', '.join(same[:_MAX_LISTED_PROBLEMS])}")
         if problems:
-            verdict = Verdict(INCONCLUSIVE, f"the answer of {source} {problems[0]}, but the test had another failure")
+            verdict = Verdict(INCONCLUSIVE, f"{subject} {problems[0]}, but the test had another failure")
     if symptom.must_agree and len({repr(answer.value) for answer in answers.values()}) > 1:
         return Verdict(REPRODUCED, "the nodes disagree")
     return verdict
@@ -231,7 +246,8 @@ def _wait_for_setup(symptom: Symptom, observers: Sequence[Observer], limit_s: fl
     return False
 
 
-def _start_asking(failure: Mapping[str, Any], symptom: Symptom, observers: Sequence[Observer]) -> None:
+def _start_asking(failure: Mapping[str, Any], symptom: Symptom, observers: Sequence[Observer]) -> bool:
+    """Return whether there are clients to ask with."""
     nodes = []
     for fields in failure["nodes"]:
         directory = os.path.abspath(fields["name"])
@@ -242,9 +258,10 @@ def _start_asking(failure: Mapping[str, Any], symptom: Symptom, observers: Seque
         for observer in observers:
             observer.error = str(error)
             observer.cannot_ask = True
-        return
+        return False
     for index, observer in enumerate(observers):
         threading.Thread(target=observer.keep_asking, args=(clients[index], symptom.calls), daemon=True).start()
+    return True
 
 
 def _watch(symptom: Symptom, observers: Sequence[Observer]) -> None:
@@ -253,7 +270,7 @@ def _watch(symptom: Symptom, observers: Sequence[Observer]) -> None:
     is_settling = False
     while time.monotonic() < deadline_s and not _find_fatal_event(symptom, observers):
         running = [observer for observer in observers if not observer.read_statuses("exits")]
-        if not running:
+        if not running or (len(running) < len(observers) and not symptom.is_fatal):
             return
         if not is_settling and all(observer.answers for observer in running):
             is_settling = True
@@ -261,25 +278,29 @@ def _watch(symptom: Symptom, observers: Sequence[Observer]) -> None:
         time.sleep(_POLL_S)
 
 
-def _print_node(symptom: Symptom, observer: Observer) -> None:
+def _print_answers(symptom: Symptom, observer: Observer) -> None:
     statuses = observer.read_statuses("exits")
     if statuses:
         print(f"{observer.name}: exited with status {statuses[0]}")
     elif not observer.answers:
         print(f"{observer.name}: {observer.error}")
     else:
-        expectation = symptom.expectation or Expectation()
         for index, answer in enumerate(observer.answers):
             call = symptom.calls[index]
+            expectation = (symptom.control if index else symptom.expectation) or Expectation()
             outcome = "is ready" if call.method == STATUS else f"{call} returned {expectation.abbreviate(answer)}"
             print(f"{observer.name}: {outcome}")
 
+
+def _print_log(symptom: Symptom, observer: Observer, verdict: Verdict) -> None:
+    """Print the part of the log that shows the failure, or that may say why the node does not serve."""
+    is_bystander = symptom.is_fatal and verdict.status == REPRODUCED
     lines = observer.read_log()
     fatal_index = None if symptom.line is None else find_similar_line(symptom.line, lines)
     if fatal_index is not None:
         # A backtrace may follow, after a dump of the registers.
-        quoted = lines[max(0, fatal_index - 2) :][: 4 * _QUOTED_LINES]
-    elif statuses or not observer.answers:
+        quoted = lines[max(0, fatal_index - 2) :][:_MAX_FATAL_LINES]
+    elif observer.read_statuses("exits") or not (observer.answers or is_bystander):
         quoted = lines[-_QUOTED_LINES:]
     else:
         quoted = []
@@ -289,8 +310,8 @@ def _print_node(symptom: Symptom, observer: Observer) -> None:
 
 def _decode_symptom(fields: Mapping[str, Any]) -> Symptom:
     calls = [Call(**call) for call in fields["calls"]]
-    expectation = fields["expectation"] and Expectation(**fields["expectation"])
-    return Symptom(**{**fields, "calls": calls, "expectation": expectation})
+    expectations = {name: Expectation(**fields[name]) for name in ("expectation", "control") if fields[name]}
+    return Symptom(**{**fields, "calls": calls, **expectations})
 
 
 def main() -> None:
@@ -299,12 +320,14 @@ def main() -> None:
     observers = [Observer(node["name"], failure["logs"]) for node in failure["nodes"]]
     print(f"Expected: {symptom.describe_expected()}", flush=True)
     if _wait_for_setup(symptom, observers, failure["setup_limit_s"]):
-        _start_asking(failure, symptom, observers)
-        _watch(symptom, observers)
+        has_clients = _start_asking(failure, symptom, observers)
+        if has_clients or symptom.is_fatal:
+            _watch(symptom, observers)
 
     verdict = judge(symptom, observers)
     for observer in observers:
-        _print_node(symptom, observer)
+        _print_answers(symptom, observer)
+        _print_log(symptom, observer, verdict)
     print(f"{LABELS[verdict.status]}: {verdict.reason}")
     (STATE / "verdict").write_text(str(verdict.status))
     sys.stdout.flush()

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, Protocol
 from .answers import Answer, extract_content
 
 STATE = Path(".state")
+ANY_KEY = "any"
 STATUS = "status"
 """The method of a `Call` that only asks whether the node is ready."""
 
@@ -56,6 +57,9 @@ class Call(NamedTuple):
         return _DESCRIPTIONS.get(self.form, "{}").format(text)
 
 
+STATUS_CALL = Call(STATUS, register=0)
+
+
 class Node(types.SimpleNamespace):
     """What the adapter's methods get as `node`."""
 
@@ -82,7 +86,7 @@ class Client(Protocol):
 def create_clients(settings: Mapping[str, Any], nodes: Sequence[Node]) -> list[Client]:
     """Return a client of each node. Raises `CannotAskError`."""
     if settings["kind"] == "command":
-        return [_CommandClient(node) for node in nodes]
+        return [_CommandClient(node, nodes) for node in nodes]
     if settings["kind"] == "program":
         return [_MethodClient(partial(_Program, node, nodes), partial(_accepts_connections, node)) for node in nodes]
     if settings["kind"] == "adapter":
@@ -98,9 +102,21 @@ def _accepts_connections(node: Node) -> bool:
     return True
 
 
-def _read_command(node: Node) -> list[bytes]:
+def _list_variables(node: Node, nodes: Sequence[Node]) -> dict[str, str]:
+    return {
+        **os.environ,
+        "SPLITBRAIN_NODE": node.name,
+        "SPLITBRAIN_ADDRESS": node.address,
+        "SPLITBRAIN_PORT": str(node.port),
+        "SPLITBRAIN_NODES": ",".join(f"{each.name}={each.address}" for each in nodes),
+        "SPLITBRAIN_PORTS": ",".join(f"{each.name}={each.port}" for each in nodes),
+        "SPLITBRAIN_TIMEOUT_MS": "3000",
+    }
+
+
+def _read_command(node: Node, key: object) -> list[bytes]:
     """Return what reproduce.sh has passed to `ask_with`."""
-    return (STATE / f"{node.name}.command").read_bytes().split(b"\0")[:-1]
+    return (STATE / f"{node.name}.{key}.command").read_bytes().split(b"\0")[:-1]
 
 
 # -- the system's own command
@@ -109,12 +125,15 @@ def _read_command(node: Node) -> list[bytes]:
 class _CommandClient:
     """Runs a command that prints the key's value as JSON, or each of its elements on a line, or else nothing."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
         self._node = node
+        self._variables = _list_variables(node, nodes)
 
     def ask(self, call: Call) -> Answer:
-        command = [b"env", *_read_command(self._node)]
-        done = subprocess.run(command, capture_output=True, errors="replace", timeout=_COMMAND_TIMEOUT_S)
+        command = [b"env", *_read_command(self._node, call.register)]
+        done = subprocess.run(
+            command, env=self._variables, capture_output=True, errors="replace", timeout=_COMMAND_TIMEOUT_S
+        )
         if done.returncode in _NOT_STARTED:
             raise CannotAskError(done.stderr.strip())
         if done.returncode:
@@ -231,17 +250,9 @@ class _Program:
     """A client program, which reads one JSON request from each line of its input, and prints one reply."""
 
     def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
-        variables = {
-            **os.environ,
-            "SPLITBRAIN_NODE": node.name,
-            "SPLITBRAIN_ADDRESS": node.address,
-            "SPLITBRAIN_PORT": str(node.port),
-            "SPLITBRAIN_NODES": ",".join(f"{each.name}={each.address}" for each in nodes),
-            "SPLITBRAIN_PORTS": ",".join(f"{each.name}={each.port}" for each in nodes),
-            "SPLITBRAIN_TIMEOUT_MS": "3000",
-        }
+        variables = _list_variables(node, nodes)
         pipe = subprocess.PIPE
-        command = [b"env", *_read_command(node)]
+        command = [b"env", *_read_command(node, ANY_KEY)]
         with open("clients.log", "ab") as log:
             self._process = subprocess.Popen(
                 command, cwd="adapter", env=variables, stdin=pipe, stdout=pipe, stderr=log, text=True

@@ -132,7 +132,9 @@ start() {
     } &
 }
 
-# ask_with COMMAND...: name the command with which check.py asks the node.
+# ask_with KEY|any COMMAND...: name the command with which check.py asks the node about a key.
 ask_with() {
-    printf '%s\0' "$@" >"$state.command"
+    key=$1
+    shift
+    printf '%s\0' "$@" >"$state.$key.command"
 }
