@@ -15,6 +15,12 @@ _RECENT_LINES = 30
 """How far back to look for an error."""
 _CRASH_REPORT_LINES = 300
 """How far back to look for the start of a crash report."""
+_HANDLER_LINES = 3000
+"""How much a crash handler may print after it has named the fault. That of Redis lists all statistics and clients."""
+_MAX_LINES_OF_OTHER_THREADS = 20
+"""If more routine lines follow a fault, the process has survived it: it may have been that of a child."""
+_MAX_LINES_FROM_ASSERTION = 5
+"""Some programs cause a fault on purpose just after a failed assertion, to get a crash report."""
 _USAGE_LINES = 1000
 """How far back to look for the start of a usage text."""
 
@@ -52,6 +58,17 @@ _CRASH_REPORTS = (
 )
 """What programs print before they die of a signal, such as "Assertion failed", most telling first."""
 
+# For example `Segmentation fault`, `#  SIGSEGV (0xb) at pc=0x7f`, `mysqld got signal 11` or `AddressSanitizer: SEGV`.
+_FAULT = (
+    r"(?i:segmentation (fault|violation)|segfault|\bbus error|illegal instruction|floating.point exception"
+    r"|\b(got|by|caught|received|fatal) signal:? (4|7|8|11)\b)|\bSIG(SEGV|BUS|ILL|FPE)\b|(?<!Leak)Sanitizer: [A-Za-z]"
+)
+# For example `installed a handler for SIGSEGV`, `which can segfault too` or `Fatal signal 11 while backtracing`.
+_ONLY_MENTIONS_FAULT = (
+    r"(?i)\b(install|register)(ed|ing)\b|\b(can|may|might|could)\b.*(seg|sig)|while backtracing|nested bug"
+)
+_FAILED_ASSERTION = r"(?i)assert.*fail|\bpanic(ked|:)|terminate called|check failed"
+
 _HEADER = r"(?m)(panicked at \S+:|^terminate called .*)\n(?!note: |stack backtrace:)\s*"
 """A header whose message is on the next line, such as "panicked at src/main.rs:7:5:"."""
 _CAUSES = r"\n+Caused by:\n(?: +\d+: .*\n)*(?: +(?:\d+: )?)"
@@ -63,7 +80,10 @@ def find_cause(output: str, has_crashed: bool = False) -> str | None:
     joined = re.sub(_CAUSES, ": ", re.sub(_HEADER, r"\1 ", output))
     lines = _drop_usage([line for line in joined.split("\n") if line.strip()])
     messages = (line[:_MAX_LENGTH].strip() for line in reversed(lines) if not re.match(_TRACE, line[:_MAX_LENGTH]))
-    latest = [line for line in islice(messages, _CRASH_REPORT_LINES) if not re.search(_FAREWELL, line)]
+    recent = list(islice(messages, _HANDLER_LINES))
+    if fault := _find_fault(recent, has_crashed):
+        return fault
+    latest = [line for line in recent[:_CRASH_REPORT_LINES] if not re.search(_FAREWELL, line)]
     if has_crashed:
         for pattern in _CRASH_REPORTS:
             if reports := [line for line in latest if re.search(pattern, line) and not re.search(_ROUTINE, line)]:
@@ -80,14 +100,37 @@ def find_cause(output: str, has_crashed: bool = False) -> str | None:
     return error if is_last else f"{error[: _MAX_LENGTH // 2]} ... {notable[0]}"[:_MAX_LENGTH]
 
 
+def _find_fault(latest: Sequence[str], has_crashed: bool) -> str | None:
+    """Return the line that names a segmentation fault or the like, given the latest lines first.
+
+    The exit status does not tell whether there was one, since a crash handler may abort, or exit with any status.
+    """
+    routine_lines_left = _MAX_LINES_OF_OTHER_THREADS if has_crashed else 0
+    from_shell = None
+    for index, line in enumerate(latest):
+        if re.search(_ROUTINE, line) and not line.startswith("---"):  # not a heading: `--- INFO OUTPUT ---`
+            routine_lines_left -= 1
+            if routine_lines_left < 0:
+                break
+        elif re.search(_FAILED_ASSERTION, line):
+            return None
+        elif re.search(_FAULT, line) and not re.search(_ONLY_MENTIONS_FAULT, line):
+            if "(core dumped)" in line:  # the program itself may have said more
+                from_shell = line
+                continue
+            before = latest[index : index + 1 + _MAX_LINES_FROM_ASSERTION]
+            return next((earlier for earlier in before if re.search(_FAILED_ASSERTION, earlier)), line)
+    return from_shell
+
+
 def rate_line(line: str) -> int:
-    """Return how likely a line is to explain a failure: 0 in a stack trace, and most for a warning about data."""
+    """Return how likely a line is to explain a failure: 0 in a stack trace, most for a crash or harm to data."""
     if not line.strip() or re.match(_TRACE, line):
         return 0
     rating = 1
-    if re.search(f"{_WARNING}|{_ERROR}", line) and not re.search(_ROUTINE, line):
+    if re.search(f"{_WARNING}|{_ERROR}|{_FAULT}", line) and not re.search(_ROUTINE, line):
         rating += 1
-    if re.search(_ABOUT_DATA, line):
+    if re.search(f"{_ABOUT_DATA}|{_FAULT}", line):
         rating += 1
     return rating
 

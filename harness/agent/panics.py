@@ -122,6 +122,9 @@ def add_output(ending: ProcessExit, output: str, silent_s: float = 0.0) -> Proce
     if ending.code not in runtime.statuses or re.search(_OTHER_CAUSES, report[0], re.MULTILINE):
         return ending
     message = report.groupdict().get("message") or re.sub(r"\A(.*):\n", r"\1: ", report[0]).partition("\n")[0]
+    # Go may say only "fatal error: fault", and then "[signal SIGSEGV: segmentation violation code=0x1 ...]".
+    if signal := re.match(r"fatal error: .*\n(\[signal .*)", report[0]):
+        message += f" {signal[1]}"
     panic = Panic(runtime.name, message[:_MAX_MESSAGE_LENGTH])
     return ending._replace(panic=panic, cause=panic.message)
 

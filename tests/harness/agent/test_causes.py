@@ -31,6 +31,30 @@ OUTPUTS = {
     "node": ("Error: CAUSE\n" + "    at f (a.js:1:1)\n" * 99 + "}\n\nNode.js v18.19.0\n", 1),
     "anyhow": ("Error: failed to open\n\nCaused by:\n    0: reading\n    1: CAUSE\n", 1),
     "glog": ("F0101 1 a.cc:7] Check failed: CAUSE\n*** Check failure stack trace: ***\n    @ 0x7f f()\n", ABORT),
+    "tarantool": (
+        "Segmentation fault CAUSE\n  code: SEGV_MAPERR\nAttempting backtrace... Note: since the server has already "
+        "crashed,\nthis may fail as well\n#1  0x4571a in txn_limbo_ack+7\n",
+        ABORT,
+    ),
+    "redis": (
+        "1:M # Redis CAUSE crashed by signal: 11, si_code: 1\n------ INFO OUTPUT ------\n"
+        + "total_error_replies:0\n" * 400
+        + "Suspect RAM error? Use redis-server --test-memory to verify it.\nSegmentation fault (core dumped)\n",
+        -signal.SIGSEGV,
+    ),
+    "a fault on purpose": ("# ASSERTION FAILED CAUSE\n# (forcing SIGSEGV)\n# crashed by signal: 11\n", -signal.SIGSEGV),
+    "a fault of the jvm": (
+        "# A fatal error has been detected by the Java Runtime Environment:\n#\n#  SIGSEGV (0xb) at pc=CAUSE\n"
+        "# An error report file with more information is saved as:\n# hs_err_pid1.log\n",
+        ABORT,
+    ),
+    "a fault in go": ("fatal error: fault\n[signal SIGSEGV: CAUSE]\n\ngoroutine 1 [running]:\nmain.f(0x1)\n", 2),
+    "a fault in mysql": ("CAUSE got signal 11 ;\nthis may fail.\nFatal signal 11 while backtracing\n", 2),
+    "a fault with glog": ("*** SIGBUS (@0x0) received by CAUSE; stack trace: ***\n    @ 0x7f f()\n", -signal.SIGBUS),
+    "faulthandler": ("Fatal Python error: Segmentation fault CAUSE\nExtension modules: a.assertions\n", ABORT),
+    "a sanitizer": ("SUMMARY: AddressSanitizer: heap-use-after-free CAUSE\nShadow byte legend:\n==1==ABORTING\n", 1),
+    "a fault of a child": ("worker: Segmentation fault\nINFO serving\nError: CAUSE\n", 1),
+    "a mention of a fault": ("installed a handler for SIGSEGV\nFATAL CAUSE\n", ABORT),
     "cobra": ("Error: CAUSE\n" + USAGE, 1),
     "no usage text": ("usage: 10 MB\nUsage is high\nthe CAUSE is empty\n", 1),
     "an earlier usage text": ("usage: helper [-h]\nINFO serving\nthe CAUSE is empty\n", 1),
