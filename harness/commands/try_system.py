@@ -27,7 +27,7 @@ from splitbrain.harness.run.environment import choose, create_environment, requi
 from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
 from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.smoke_test.runner import Finding, StepOutcome, run_smoke_test
-from splitbrain.harness.store import CLIENT_LOG, RunDirectory
+from splitbrain.harness.store import CLIENT_LOG, HISTORY, RunDirectory
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.base import System, has_built_in_nodes
 
@@ -93,23 +93,29 @@ def try_command(
             mark = f"{finding.outcome.label}: "
             terminal.lines([f"{finding.step:{_NAME_WIDTH}} {mark}{finding.sentence}"])
 
-    findings, logs = _run_in_scratch_directory(test, terminal, print_finding)
+    findings, kept = _run_in_scratch_directory(test, terminal, print_finding)
+    history = kept.pop(Path(HISTORY), None)
+    logs = list(kept.values())
     code = _choose_exit_code(findings)
     if json:
         is_right = code == VALID
-        terminal.document({"system": system_class.name, "right": is_right, "steps": findings, "logs": logs})
+        terminal.document(
+            {"system": system_class.name, "right": is_right, "steps": findings, "logs": logs, "history": history}
+        )
     else:
         shared = {name: getattr(test_options, name) for name in (*options, "system")}
         words = options_table.to_arguments(shared | {"nodes": len(test.nodes)})
         terminal.lines([f"{'log':{_NAME_WIDTH}} {log}" for log in logs])
+        if history:
+            terminal.lines([f"{'history':{_NAME_WIDTH}} {history}"])
         terminal.lines([_format_conclusion(findings, shlex.join(["splitbrain", "run", *words]))])
     raise Exit(code)
 
 
 def _run_in_scratch_directory(
     test: Test, terminal: Terminal, on_result: Callable[[Finding], None]
-) -> tuple[Sequence[Finding], list[str]]:
-    """Run the smoke test. Return its findings and, if a step failed, the paths of copies of the nodes' logs."""
+) -> tuple[Sequence[Finding], dict[Path, str]]:
+    """Run the smoke test. Return its findings and, if a step failed, the copies of the logs and the history."""
     system_class = test.system_class
     adapter = test.new_system()
     test = settle_timeouts(test, adapter)
@@ -120,14 +126,15 @@ def _run_in_scratch_directory(
         # The step `data` can see into a service's container only beside the disk layer.
         environment = create_environment(test, adapter, directory.path, terminal.say, bool(test.fixed_nodes))
         logs = [Path(node, Path(log).name) for node in test.nodes for log in (*adapter.logs, CLIENT_LOG)]
+        files = [*logs, Path(HISTORY)]
         try:
             findings = run_smoke_test(test, environment, adapter, directory, on_result)
         except EnvironmentFailure:
-            for log in _keep_logs(directory.path, logs):
+            for log in _keep_files(directory.path, files).values():
                 terminal.say(f"log: {log}")
             raise
         has_failed = _choose_exit_code(findings) == INVALID
-        return findings, _keep_logs(directory.path, logs) if has_failed else []
+        return findings, _keep_files(directory.path, files) if has_failed else {}
 
 
 def _find_misspelled_names(system: type[System]) -> dict[str, str]:
@@ -140,16 +147,18 @@ def _find_misspelled_names(system: type[System]) -> dict[str, str]:
     return {name: similar[0] for name, similar in matches.items() if similar and name[0] != "_"}
 
 
-def _keep_logs(scratch: Path, logs: Sequence[Path]) -> list[str]:
-    """Copy those of the logs that exist to a new temporary directory, which stays. Return the paths of the copies."""
-    existing = [log for log in logs if (scratch / log).is_file()]
+def _keep_files(scratch: Path, files: Sequence[Path]) -> dict[Path, str]:
+    """Copy those of the files that exist to a new temporary directory, which stays. Return the path of each copy."""
+    existing = [file for file in files if (scratch / file).is_file()]
+    if Path(HISTORY) in existing and not (scratch / HISTORY).stat().st_size:
+        existing.remove(Path(HISTORY))
     if not existing:
-        return []
+        return {}
     kept = Path(mkdtemp(prefix="splitbrain-logs-"))
-    for log in existing:
-        (kept / log.parent).mkdir(exist_ok=True)
-        shutil.copyfile(scratch / log, kept / log)
-    return [str(kept / log) for log in existing]
+    for file in existing:
+        (kept / file.parent).mkdir(exist_ok=True)
+        shutil.copyfile(scratch / file, kept / file)
+    return {file: str(kept / file) for file in existing}
 
 
 def _choose_environment(name: str, system: type[System]) -> str:

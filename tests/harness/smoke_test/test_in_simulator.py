@@ -127,3 +127,14 @@ def test_the_adapter_knows_the_calls_of_the_workload_as_in_a_run(attempt, capsys
     run = simulate(system=str(adapter), workload="register", nodes=1, nemesis="none", time_limit=1, seed=1)
     assert run.results.verdict == "valid", run.results.reason
     assert attempt(adapter, "--workload", "register") == (0, [], "")
+
+
+@pytest.mark.usefixtures("attempt")
+def test_the_history_of_a_violation_is_kept(capsys, tmp_path):
+    assert call(["init"]) == 0
+    with (tmp_path / "kv_adapter.py").open("a") as adapter:
+        adapter.write("\nClient.read = lambda self, key: None\n")
+    capsys.readouterr()
+    assert call(["try", "kv_adapter.py", "--env", "sim", "--nodes", "1", "--json"]) == 1
+    history = json.loads(capsys.readouterr().out)["history"]
+    assert call(["check", history]) == 1
