@@ -38,7 +38,7 @@ from splitbrain.harness.stored_runs.jobs import Cell
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples"
 CRASHES, CUTS = ("kill", "restart", "disk"), ("partition", "pause")
-LOSSES = ("lost write", "a version goes back", "two values under one version")
+LOSSES = ("lost write", "dirty read", "a version goes back", "two values under one version")
 
 Violation = Mapping[str, Any]
 """As in `results.json`."""

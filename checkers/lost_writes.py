@@ -33,7 +33,7 @@ _PARSERS: dict[str, Callable[[Operation], list[TransactionStep]]] = {
 
 
 def find_lost_writes(history: History, isolation: Isolation, meter: Meter, fault_times: Sequence[float]) -> Violations:
-    """Return the violations that show lost writes or appends. There are none at levels that ignore real time.
+    """Return the lost writes or appends, and the dirty reads. There are none at levels that ignore real time.
 
     The result is incomplete if the budget runs out, or if a transaction is malformed and so counts as indeterminate.
     """

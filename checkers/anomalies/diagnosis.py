@@ -46,7 +46,8 @@ from splitbrain.checkers.violation import Violation, ViolationSource
 
 VERSIONED_REGISTERS = ("versioned-register", "revision-register")
 MAPS = ("kv", "kv-unsplit", "multi-register")
-LOSSES = (AnomalyName.LOST_WRITE, AnomalyName.LOST_ELEMENT)
+LOSSES = (AnomalyName.LOST_WRITE, AnomalyName.LOST_ELEMENT, AnomalyName.DIRTY_READ)
+"""The anomalies in which a write is gone for good, whether or not it was acknowledged."""
 
 
 class Remainder(NamedTuple):
@@ -151,12 +152,19 @@ class _ValueAnomalies(KeyAnomalies):
         """The miss of each read, by call rank. Of several, the one most likely to be a lost write is chosen."""
         return {miss.read.call_rank: miss for miss in sorted(self.misses, key=attrgetter("may_be_lost", "age"))}
 
+    @cached_property
+    def _reads_with_real_loss(self) -> set[int]:
+        """The call ranks of the reads that show an acknowledged write to be lost, in any part of a map."""
+        return {miss.read.call_rank for miss in self.misses if not miss.is_unacknowledged and self._is_lost(miss)}
+
     def _classify(self, op: Operation) -> AnomalyName | None:
-        """Return the anomaly that the operation shows by itself (unexpected value, lost write, stale read), or None."""
+        """Return the anomaly that the operation shows by itself, such as a lost write or a stale read, or None."""
         miss = self._miss_by_read.get(op.call_rank)
         if miss is None:
             return AnomalyName.UNEXPECTED_VALUE if self._is_unexpected(op) else None
-        return AnomalyName.LOST_WRITE if self._is_lost(miss) else AnomalyName.STALE_READ
+        if not self._is_lost(miss):
+            return AnomalyName.STALE_READ
+        return AnomalyName.LOST_WRITE if op.call_rank in self._reads_with_real_loss else AnomalyName.DIRTY_READ
 
     def _is_unexpected(self, op: Operation) -> bool:
         """Return whether the operation returned a value that no write can have produced."""
@@ -414,10 +422,17 @@ class _SetAnomalies(KeyAnomalies):
         ops, model = self.original
         added = {*as_elements(model.initial), *(op.value for op in ops if op.f == "add")}
         read = frozenset().union(*(as_elements(op.result) for op in ops if op.f == "read"))
-        return dict.fromkeys(read - added, AnomalyName.UNEXPECTED_VALUE) | {
-            miss.write.value: AnomalyName.LOST_ELEMENT if self._is_lost(miss) else AnomalyName.STALE_READ
-            for miss in self.misses
-        }
+        acknowledged = {*as_elements(model.initial), *(op.value for op in ops if op.f == "add" and op.status == "ok")}
+        names = dict.fromkeys(read - added, AnomalyName.UNEXPECTED_VALUE)
+        for miss in self.misses:
+            element = miss.write.value
+            if not self._is_lost(miss):
+                names[element] = AnomalyName.STALE_READ
+            elif element in acknowledged:
+                names[element] = AnomalyName.LOST_ELEMENT
+            else:
+                names[element] = AnomalyName.DIRTY_READ
+        return names
 
     @cached_property
     def _missed_removes(self) -> dict[tuple[Hashable, int], MissedDelete]:
@@ -436,6 +451,10 @@ class _SetAnomalies(KeyAnomalies):
         return AnomalyName.RESURRECTED_ELEMENT if miss.is_resurrected else AnomalyName.STALE_READ
 
     def explain(self, violation: Violation) -> str:
+        if self.diagnose(violation) is AnomalyName.DIRTY_READ:
+            element = format_value(violation.judge.projected_to[0])
+            earlier = f"an earlier read had seen {element}, whose add was never acknowledged"
+            return f"{describe_operation(violation.blocked)} after {earlier}: a dirty read"
         miss = self._find_missed_remove(violation)
         if miss is None:
             return ""

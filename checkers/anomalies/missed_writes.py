@@ -5,6 +5,9 @@ enough for a register, whose value is often overwritten before another read can 
 history. So a write counts as lost only if the reads that are known to be stale do not explain it either: it was missing
 for much longer than they were behind, or in a way in which none of them was. This only names a violation: no verdict
 depends on it.
+
+A write also counts as completed once it has been read. If only such writes are gone, and none that was acknowledged,
+the anomaly is a dirty read.
 """
 
 from bisect import bisect_left, bisect_right
@@ -23,7 +26,7 @@ from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import NEVER, Operation
 from splitbrain.checkers.models.counter import reports_total
 from splitbrain.checkers.models.hints import Observation, Update, as_elements, find_stale_observations
-from splitbrain.checkers.models.register import cell_access, value_after
+from splitbrain.checkers.models.register import cas_argument, cell_access, value_after
 
 LAG_MARGIN = 2
 """The longest lag in a history is only a sample, so a stale read may be somewhat further behind."""
@@ -51,7 +54,8 @@ class Miss(NamedTuple):
 
     `age` is the time from the oldest write that the read missed to the read. `lag` is the part of that time for which
     the read is known to be merely stale. `may_be_lost` is false if later reads show that nothing was lost, or if a
-    single read is the only sign of it. If the value `is_overwritten` later, no read can settle the question.
+    single read is the only sign of it. If the value `is_overwritten` later, no read can settle the question. The miss
+    `is_unacknowledged` if that is true of every write that the read missed.
     """
 
     read: Operation
@@ -61,6 +65,7 @@ class Miss(NamedTuple):
     may_be_lost: bool
     symptoms: Symptom = Symptom.NONE
     is_overwritten: bool = False
+    is_unacknowledged: bool = False
 
 
 class Staleness:
@@ -116,7 +121,10 @@ def find_register_misses(
         last = reads_by_oldest_write[oldest_rank][-1]
         # After a loss, the next write takes effect. A copy that is stuck misses that one too, until it catches up.
         is_stuck = first.return_rank < newest_missed[oldest_rank].call_rank and register.changes_after(last)
-        yield register.describe_miss(read, missed, is_repeated=first.return_rank < last.call_rank, is_stuck=is_stuck)
+        miss = register.describe_miss(read, missed, is_repeated=first.return_rank < last.call_rank, is_stuck=is_stuck)
+        if miss.may_be_lost and all(write.operation.status != "ok" for write in missed):
+            miss = miss._replace(is_unacknowledged=not register.misses_acknowledged_write(read))
+        yield miss
 
 
 class _Register:
@@ -139,6 +147,7 @@ class _Register:
             self._writes_by_value[write.value].append(write.operation)
         self._last_fault_before = partial(_last_fault_before, fault_times)
         self._last_stale_at: dict[int, float] = {}  # by the oldest write that was missed
+        self._replacement_ranks: dict[Hashable, int] = {}
         updates = (write.operation for write in writes if counts_versions)
         self._versioned = [op for op in updates if op.returned and op.version is not None]
 
@@ -169,6 +178,35 @@ class _Register:
         examined = self.writes[start:middle] + self.writes[max(middle, end - MAX_WRITES_COMPARED) : end]
         missed = [write for write in examined if write.operation.return_rank < read.call_rank]
         return sorted(missed, key=lambda write: write.operation.return_rank)
+
+    def misses_acknowledged_write(self, read: Operation) -> bool:
+        """Return whether an acknowledged write is known to have replaced the value before the read.
+
+        Unlike `find_missed_writes`, this examines all writes, and also those that overlap the write of the value.
+        """
+        value = value_after(read)
+        sources = self._writes_by_value[value]
+        source_count = bisect_left(sources, read.call_rank, key=_call_rank)
+        source = sources[source_count - 1] if source_count else None
+        state = value, read.version, source_count
+        if state not in self._replacement_ranks:  # many reads find the same state
+            acknowledged = (write for write in interruptible(self.writes) if write.operation.status == "ok")
+            ranks = (write.operation.return_rank for write in acknowledged if self._follows(write, source, read))
+            self._replacement_ranks[state] = min(ranks, default=NEVER)
+        return self._replacement_ranks[state] < read.call_rank
+
+    def _follows(self, write: Update, source: Operation | None, read: Operation) -> bool:
+        """Return whether the write came after `source`, which wrote what the read saw, unless that is initial."""
+        op = write.operation
+        if source is None or op.call_rank > source.return_rank:
+            return True
+        if write.value == value_after(read) or op.return_rank < source.call_rank:
+            return False
+        if op.version is not None and read.version is not None:
+            return op.version > read.version
+        if op.f == "cas" and cas_argument(op)[0] == value_after(read):
+            return True
+        return self._last_reader.get(write.value, op).call_rank > source.return_rank
 
     def changes_after(self, read: Operation) -> bool:
         """Return whether the last operation to see the register came after the read, and saw another value."""
@@ -280,8 +318,19 @@ def find_string_misses(ops: Sequence[Operation], initial: Hashable, fault_times:
         return replace(op, f="read", result=next((start for start in starts if start in prefixes), op.result))
 
     register_ops = [as_register_op(op) for op in interruptible(ops) if op.f != "append"]
-    yield from find_register_misses(register_ops, initial, fault_times, counts_versions=False)
+    for miss in find_register_misses(register_ops, initial, fault_times, counts_versions=False):
+        yield miss._replace(is_unacknowledged=miss.is_unacknowledged and not _lacks_an_append(miss.read, ops))
     yield from _find_append_misses(ops, [put for put in puts if put.status != "fail"], fault_times)
+
+
+def _lacks_an_append(read: Operation, ops: Sequence[Operation]) -> bool:
+    """Return whether a get lacks an acknowledged append that may have followed the put of the read's `result`."""
+    index = bisect_left(ops, read.call_rank, key=_call_rank)
+    text = str(ops[index].result)
+    earlier = ops[:index]
+    put_rank = max((op.call_rank for op in earlier if op.f == "put" and op.value == read.result), default=-1)
+    appends = (op for op in interruptible(earlier) if op.f == "append" and op.status == "ok")
+    return any(put_rank < op.return_rank < read.call_rank and str(op.value) not in text for op in appends)
 
 
 def _find_append_misses(

@@ -1,6 +1,7 @@
 """Name the rule that a violation breaks, and its shape: what two violations caused by the same bug have in common.
 
-Signatures are made from these, and baselines store signatures, so the answer for a given violation must not change.
+Signatures are made from these, and baselines store signatures, so the answer for a given violation must not change,
+unless `harness.failures.signature` relates the new answer to the old one.
 Neither contains anything that varies by chance: keys, values, times, processes or error messages.
 
 The legacy rule and shape are those that earlier releases gave a violation. Their baselines and artefacts store these,
@@ -27,7 +28,12 @@ MAX_ITEMS = 8
 UNEXPLAINED = "no order explains it"
 
 VERSION_GOES_BACK = "a version goes back"
-_CLEARER_THAN_VERSIONS = (AnomalyName.LOST_WRITE, AnomalyName.RESURRECTED_VALUE, AnomalyName.DAMAGED_VALUE)
+_CLEARER_THAN_VERSIONS = (
+    AnomalyName.LOST_WRITE,
+    AnomalyName.DIRTY_READ,
+    AnomalyName.RESURRECTED_VALUE,
+    AnomalyName.DAMAGED_VALUE,
+)
 
 
 class BrokenRule(NamedTuple):

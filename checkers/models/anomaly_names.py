@@ -13,6 +13,7 @@ class AnomalyName(StrEnum):
     STALE_READ = "stale read"
     LOST_WRITE = "lost write"
     LOST_ELEMENT = "lost element"
+    DIRTY_READ = "dirty read"
     RESURRECTED_VALUE = "resurrected value"
     RESURRECTED_ELEMENT = "resurrected element"
     DAMAGED_VALUE = "damaged value"
@@ -44,6 +45,7 @@ LABELS = {
     AnomalyName.STALE_READ: ": a stale read",
     AnomalyName.LOST_WRITE: ": a lost write",
     AnomalyName.LOST_ELEMENT: ": a lost element",
+    AnomalyName.DIRTY_READ: ": a dirty read, of a write that was never acknowledged and then undone",
     AnomalyName.OUT_OF_ORDER: ": out of order",
 }
 

@@ -27,7 +27,14 @@ def find_set_violations(history: History, model: Model) -> Iterator[Finding | Ca
     """Yield a finding for each set whose final reads are not known to be complete."""
     if any(op.f == "remove" for op in history.columns.examples):
         yield Caveat("an element that a process tried to remove could be absent")
-    yield from check_final_reads(history, model, _find_set_contradictions)
+    # Only the first violation is reported, so a dirty read must not come before a real loss.
+    dirty_reads = []
+    for finding in check_final_reads(history, model, _find_set_contradictions):
+        if isinstance(finding, Contradiction) and finding.anomaly is AnomalyName.DIRTY_READ:
+            dirty_reads.append(finding)
+        else:
+            yield finding
+    yield from dirty_reads
 
 
 def find_counter_violations(history: History, model: Model) -> Iterator[Finding | Caveat]:
@@ -36,7 +43,10 @@ def find_counter_violations(history: History, model: Model) -> Iterator[Finding 
 
 
 def _find_set_contradictions(subject: Replicated) -> Iterator[Contradiction]:
-    yield from islice(filter(None, map(_make_set_check(subject), subject.final)), 1)
+    for contradiction in filter(None, map(_make_set_check(subject), subject.final)):
+        yield contradiction
+        if contradiction.anomaly is not AnomalyName.DIRTY_READ:  # otherwise another replica may have lost more
+            break
 
     updates_by_element = defaultdict[Hashable, list[Operation]](list)
     for op in interruptible(subject.updates):
@@ -121,12 +131,18 @@ def _make_set_check(subject: Replicated) -> _CheckRead:
             require_written_type(history, read, unexpected[0], written, chain.from_iterable(map(as_elements, results)))
         excused = elements | removed
         lost = {value: op for value, op in known.items() if value not in excused and op.return_rank < read.call_rank}
+        undone = [value for value, op in lost.items() if op.f != "add" and value not in initial]
+        for value in undone:
+            del lost[value]
         if missing := [*lost, *sorted(initial - excused - lost.keys(), key=repr)]:
             sentence = f"{subject} lacks {format_values(missing)}: a lost element"
             return Contradiction(read.key, AnomalyName.LOST_ELEMENT, sentence, read, [*lost.values()][:1])
         if unexpected:
             sentence = f"{subject} has {format_values(unexpected)}, which no process tried to add"
             return Contradiction(read.key, AnomalyName.UNEXPECTED_VALUE, sentence, read)
+        if undone:
+            sentence = f"{subject} lacks {format_values(undone)}, read earlier but never acknowledged: a dirty read"
+            return Contradiction(read.key, AnomalyName.DIRTY_READ, sentence, read, [known[undone[0]]])
         return None
 
     return check_read

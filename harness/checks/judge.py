@@ -67,6 +67,7 @@ class Results(msgspec.Struct, frozen=True):
     """The content of `results.json`.
 
     - `deciding_check` names the check that gave the `reason` and `is_out_of_memory`.
+    - `names_dirty_reads` is false in the results of earlier releases, which gave these the signature of a loss.
     - `digest` is equal for two simulated runs that behaved identically, and None on real nodes.
     - `lines` has the line count of each checked file, so that a truncated copy is detected.
     - `began_ns` is the time in the history to which scheduled faults and operations are relative.
@@ -132,6 +133,7 @@ class Results(msgspec.Struct, frozen=True):
     earlier_clusters: Sequence[EarlierCluster] | UnsetType = UNSET
     omissions: Mapping[str, str] | UnsetType = UNSET
     preloaded: int | UnsetType = UNSET
+    names_dirty_reads: bool = False
 
     @property
     def failed_checks(self) -> dict[str, Check]:
@@ -177,6 +179,7 @@ def judge(
     results = Results(
         verdict=verdict,
         deciding_check=deciding,
+        names_dirty_reads=True,
         reason=checks[deciding].reason,
         is_out_of_memory=checks[deciding].is_out_of_memory,
         last_point=last_hit.point.name if last_hit and verdict is Verdict.INVALID else UNSET,

@@ -30,7 +30,15 @@ from splitbrain.harness.errors import INTERRUPTED, EnvironmentFailure, Interrupt
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.replay.difference import Difference, first_difference, have_same_history, list_changed_versions
 from splitbrain.harness.replay.plan import build_replay_test, is_exact_replay
-from splitbrain.harness.replay.recurrence import BAD, CANNOT_TELL, GOOD, bisect_code, find_recurrence, tally_replays
+from splitbrain.harness.replay.recurrence import (
+    BAD,
+    CANNOT_TELL,
+    GOOD,
+    Tally,
+    bisect_code,
+    find_recurrence,
+    tally_replays,
+)
 from splitbrain.harness.replay.search import search_seeds
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.run.environment import choose
@@ -245,6 +253,13 @@ class Replay:
         return Verdict.UNKNOWN if self.has_diverged else merge(results.verdict for results in self.outcomes)
 
     @property
+    def tally(self) -> Tally:
+        return tally_replays(self.artefact.failure, self.outcomes, self.artefact.has_old_name)
+
+    def _find_recurrence(self, results: Results) -> Signature | None:
+        return find_recurrence(self.artefact.failure, results, has_old_name=self.artefact.has_old_name)
+
+    @property
     def difference(self) -> Difference | None:
         """The first difference between the recorded run and the first replay; None if none is known."""
         try:
@@ -296,11 +311,11 @@ class Replay:
             causes = short("; ".join(self.causes), 500)
             return f"not the recorded run ({causes or versions}); this one is {self.outcomes[0].verdict}"
         if len(self.runs) > 1 or not is_exact_replay(self.artefact, self.environment):
-            return f"{tally_replays(self.artefact.failure, self.outcomes)}{self._describe_change()}"
+            return f"{self.tally}{self._describe_change()}"
         failure = first_signature(self.outcomes[0])
         if failure is None:
             return "the failure did not reproduce" if self.artefact.failure else "no failure, as recorded"
-        same = find_recurrence(self.artefact.failure, self.outcomes[0])
+        same = self._find_recurrence(self.outcomes[0])
         return f"the failure reproduced: {same}" if same else f"a different failure: {failure}"
 
     def _describe_change(self) -> str:
@@ -319,7 +334,7 @@ class Replay:
         counts = Counter[Signature]()
         names_any = len(self.runs) == 1 and is_exact_replay(self.artefact, self.environment)
         for results in self.outcomes:
-            named = find_recurrence(recorded, results) if recorded else None
+            named = self._find_recurrence(results) if recorded else None
             if named is None and names_any:
                 named = first_signature(results)
             counts.update(
@@ -346,7 +361,7 @@ class Replay:
     def describe_runs(self) -> dict[str, object]:
         return {
             "environment": self.environment,
-            "tally": tally_replays(self.artefact.failure, self.outcomes),
+            "tally": self.tally,
             "runs": [
                 {
                     "run": str(directory.path),
@@ -367,7 +382,9 @@ def _search(replay: Replay, times: int, wall_s: int) -> Verdict:
     terminal = replay.terminal
     tests = map(replay.build_test, range(times))
     run_test = partial(execute, terminal=terminal)
-    search = search_seeds(replay.artefact.failure, tests, run_test, replay.store, wall_s, terminal.say)
+    search = search_seeds(
+        replay.artefact.failure, tests, run_test, replay.store, wall_s, terminal.say, replay.artefact.has_old_name
+    )
     replay.runs += search.runs
 
     verdict = merge([Verdict.UNKNOWN, *(results.verdict for results in replay.outcomes)])  # no pass refutes a failure
@@ -415,6 +432,5 @@ def _run_for_bisect(replay: Replay, times: int) -> int:
         replay.terminal.crash(error)
         return CANNOT_TELL
     code = bisect_code(replay.artefact.failure, replay.outcomes)
-    tally = tally_replays(replay.artefact.failure, replay.outcomes)
-    replay.terminal.lines([f"{code}: {tally}{replay.format_other_failures()}"])
+    replay.terminal.lines([f"{code}: {replay.tally}{replay.format_other_failures()}"])
     return code

@@ -102,6 +102,17 @@ def legacy_signature(checker: str, check: FailedCheck) -> Signature:
     return signature_of(checker, check) if legacy is None else Signature(checker, legacy.rule, legacy.shape)
 
 
+_DIRTY_READ = Signature("linearizable", "dirty read")
+
+LOSSES = (Signature("linearizable", "lost write"), Signature("linearizable", "lost element"))
+"""In a record without `names_dirty_reads`, which an earlier release wrote, these signatures also cover dirty reads."""
+
+
+def was_named(failure: Signature, old: Signature) -> bool:
+    """Return whether a record without `names_dirty_reads` would have the other signature `old` for this failure."""
+    return failure == _DIRTY_READ and old in LOSSES
+
+
 def plain_words(message: str, values: Collection[str] = ()) -> str:
     """Derive a rule from a user's message by keeping only the ordinary words of its first line.
 

@@ -9,7 +9,7 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.failures.rate import upper_bound
-from splitbrain.harness.failures.signature import Signature, all_signatures, legacy_signature, signature_of
+from splitbrain.harness.failures.signature import Signature, all_signatures, legacy_signature, signature_of, was_named
 from splitbrain.harness.stored_runs.artefact import first_signature
 
 _CONFIDENCE = 0.95
@@ -48,21 +48,26 @@ class Tally(msgspec.Struct, frozen=True):
         return f"{self.failed} of {self.conclusive} replays failed{how}{others}{unknown}: {rate}"
 
 
-def tally_replays(failure: Signature | None, outcomes: Sequence[Results]) -> Tally:
+def tally_replays(failure: Signature | None, outcomes: Sequence[Results], has_old_name: bool = False) -> Tally:
     """Count the outcomes of the replays of a run whose signature was `failure`."""
     invalid = [results for results in outcomes if results.verdict == Verdict.INVALID]
-    same = [find_recurrence(failure, results) is not None for results in invalid]
+    same = [find_recurrence(failure, results, has_old_name=has_old_name) is not None for results in invalid]
     conclusive = sum(results.verdict != Verdict.UNKNOWN for results in outcomes)
     low, high = confidence_interval(sum(same), conclusive)
     return Tally(failure, sum(same), len(same) - sum(same), conclusive, len(outcomes) - conclusive, low, high)
 
 
 def find_recurrence(
-    recorded: Signature | None, results: Results, same_shape: bool = False, may_be_legacy: bool = True
+    recorded: Signature | None,
+    results: Results,
+    same_shape: bool = False,
+    may_be_legacy: bool = True,
+    has_old_name: bool = False,
 ) -> Signature | None:
     """Return the signature of a violation of the recorded rule, or None. Without a recorded one, any violation matches.
 
     With `may_be_legacy`, the recorded signature also matches if it equals the legacy signature of its check.
+    If it `has_old_name`, a loss also matches a dirty read.
     """
     if recorded is None:
         return first_signature(results)
@@ -74,7 +79,11 @@ def find_recurrence(
         return signature == recorded if same_shape else signature.rule == recorded.rule
 
     first = signature_of(name, check) if may_be_legacy and is_same(legacy_signature(name, check)) else None
-    return next(filter(is_same, all_signatures(name, check)), first)
+    signatures = all_signatures(name, check)
+    matches = list(filter(is_same, signatures))
+    if has_old_name:
+        matches += [signature for signature in signatures if was_named(signature, recorded)]
+    return matches[0] if matches else first
 
 
 def confidence_interval(failed: int, runs: int, confidence: float = _CONFIDENCE) -> tuple[float, float]:

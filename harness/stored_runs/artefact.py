@@ -19,7 +19,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import Signature, signature_of
+from splitbrain.harness.failures.signature import LOSSES, Signature, signature_of
 from splitbrain.harness.nemesis.explicit_schedule import Schedule, schedule_from_history
 from splitbrain.harness.nemesis.scenario import Scenario, join_rounds
 from splitbrain.harness.safety import untrusted
@@ -51,7 +51,8 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     `schedule` lists the injected faults, both as requested and as resolved. In the simulator, the definition with its
     seed is enough to repeat the run. `failure` is the signature of the violation, if any. `digest` is None unless the
     seed decides the run. That of a program depends on the `versions`, such as those of Python and of the libraries.
-    `scenario` repeats the last rounds, if their steps were drawn or wait for crash points.
+    `scenario` repeats the last rounds, if their steps were drawn or wait for crash points. `names_dirty_reads` is that
+    of the results. It is set only if `failure` is a loss, because earlier releases refuse fields that they do not know.
     """
 
     format: Integer
@@ -63,6 +64,12 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     schedule: Schedule
     versions: Mapping[str, str] | msgspec.UnsetType = msgspec.UNSET
     scenario: Scenario | msgspec.UnsetType = msgspec.UNSET
+    names_dirty_reads: bool | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def has_old_name(self) -> bool:
+        """Whether `failure` may be what an earlier release called a dirty read."""
+        return self.failure in LOSSES and not self.names_dirty_reads
 
 
 class OtherVersion(UsageError):  # noqa: N818 - as its base class
@@ -73,6 +80,7 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
     """Return the artefact of a run; a run that was killed has no results."""
     if test.draws_preload and results is not None:
         test = msgspec.structs.replace(test, preload=results.preloaded)
+    is_real_loss = results is not None and results.names_dirty_reads and first_signature(results) in LOSSES
     return Artefact(
         format=FORMAT,
         version=test.version,
@@ -83,6 +91,7 @@ def build_artefact(test: Test, results: Results | None, events: Sequence[Event])
         schedule=schedule_from_history(events, test.lasting, results.began_ns if results else None),
         versions=results.versions if results else msgspec.UNSET,
         scenario=_join_recorded_rounds(results) or msgspec.UNSET,
+        names_dirty_reads=is_real_loss or msgspec.UNSET,
     )
 
 

@@ -73,6 +73,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
       `interrupted`. It is empty for an incomplete run.
     - `signatures` are the signatures of all violations, and `signature` is the first of them.
     - `legacy_signatures` has one signature per failed check. It is empty for runs of earlier releases.
+    - `names_dirty_reads` is false for runs of earlier releases, which gave these the signature of a loss.
     - `is_fully_checked` is true for an invalid run that would be valid without the listed violations.
     - `system_version` is the version of the system under test, if it has its own.
     - `faults` counts the proven faults of each kind.
@@ -97,6 +98,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     signature: Signature | None = None
     signatures: tuple[Signature, ...] = ()
     legacy_signatures: tuple[Signature, ...] = ()
+    names_dirty_reads: bool = False
     is_fully_checked: bool = False
     began: Timestamp
     seconds: Seconds

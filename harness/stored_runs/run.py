@@ -118,6 +118,7 @@ class SavedResults(msgspec.Struct, frozen=True):
     settings: Mapping[str, str] = {}
     variables: Sequence[Occurrence] = ()
     deciding_check: str | None = None
+    names_dirty_reads: bool = False
     last_point: str | None = None
 
     @property

@@ -196,6 +196,7 @@ def _extract_baseline_fields(results: SavedResults) -> dict[str, Any]:
         "signature": signatures[0] if signatures else None,
         "signatures": signatures,
         "legacy_signatures": results.legacy_signatures,
+        "names_dirty_reads": results.names_dirty_reads,
         "is_fully_checked": results.is_fully_checked,
         "spellings": results.spellings,
     }

@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash
+from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, was_named
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
@@ -111,13 +111,14 @@ class Baseline(msgspec.Struct, frozen=True):
     """The content of a baseline file. `baseline` is the schema version, and distinguishes the file from other JSON.
 
     `every_check` is true if the file lists every failed check of a run. Older files list only the first, whose entry
-    then also accepts the others.
+    then also accepts the others. Unless the file `names_dirty_reads`, an entry for a loss also accepts dirty reads.
     """
 
     baseline: Integer
     failures: Sequence[AcceptedFailure] = ()
     version: str = VERSION
     every_check: bool = False
+    names_dirty_reads: bool = False
 
     def find(self, row: Row, signature: Signature | None) -> list[AcceptedFailure]:
         """Return the entries that accept the failure of `row` with this signature.
@@ -143,6 +144,7 @@ class Baseline(msgspec.Struct, frozen=True):
                 entry.signature == signature
                 or (entry.is_legacy and entry.signature in covering)
                 or is_recovery_failure_of_crash(entry.signature, signature)
+                or (not self.names_dirty_reads and was_named(signature, entry.signature))
                 or entry in inherited
             )
             and entry.applies_to(row)
@@ -164,7 +166,7 @@ class Baseline(msgspec.Struct, frozen=True):
         return sorted(set(tested) - used, key=_build_sort_key)
 
 
-EMPTY_BASELINE = Baseline(SCHEMA, every_check=True)
+EMPTY_BASELINE = Baseline(SCHEMA, every_check=True, names_dirty_reads=True)
 
 
 def read_baseline(path: Path) -> Baseline:
@@ -197,7 +199,7 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
     for row in rows:
         for signature in filter(None, row.failures):
             matches = previous.find(row, signature)
-            if all(entry.is_legacy for entry in matches):
+            if all(entry.is_legacy or was_named(signature, entry.signature) for entry in matches):
                 note = next((entry.note for entry in matches if entry.note), "")
                 added.append(
                     AcceptedFailure(signature, note, Scope.from_cell(row.cell), legacy=not row.legacy_signatures)
@@ -205,7 +207,9 @@ def write_baseline(path: Path, rows: Iterable[Row], previous: Baseline = EMPTY_B
             replaced.update(entry for entry in matches if entry.is_legacy)
     unchanged = [entry for entry in previous.failures if entry not in replaced]
     distinct = {(entry.signature, entry.scope, entry.legacy): entry for entry in [*added, *unchanged]}
-    baseline = Baseline(SCHEMA, sorted(distinct.values(), key=_build_sort_key), every_check=True)
+    baseline = Baseline(
+        SCHEMA, sorted(distinct.values(), key=_build_sort_key), every_check=True, names_dirty_reads=True
+    )
     try:
         save(path, baseline)
     except EnvironmentFailure as failure:

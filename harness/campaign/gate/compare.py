@@ -8,7 +8,7 @@ from statistics import median
 import msgspec
 
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
-from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.failures.signature import Signature, was_named
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
@@ -72,12 +72,17 @@ def _build_failure_matcher(rows: Sequence[Row]) -> Callable[[Row, Signature | No
     """
     signatures = {signature for row in rows for signature in row.failures}
     old_run_signatures = {signature for row in rows if not row.legacy_signatures for signature in row.failures}
+    old_names = {failure for row in rows if not row.names_dirty_reads for failure in row.failures if failure}
     legacy = {signature for row in rows for signature in row.legacy_signatures}
 
     def occurs(row: Row, signature: Signature | None) -> bool:
         if signature is None:
             return False
         if signature in signatures:
+            return True
+        if any(was_named(signature, old) for old in old_names):
+            return True
+        if not row.names_dirty_reads and any(was_named(new, signature) for new in signatures if new):
             return True
         if not row.legacy_signatures:
             return signature in legacy

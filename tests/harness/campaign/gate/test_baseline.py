@@ -189,3 +189,18 @@ def test_an_accepted_stale_read_does_not_excuse_data_loss(splitbrain, monkeypatc
     assert new == []
     assert "old.json has unscoped entries" in err
     assert "--write-baseline old.json" in err
+
+
+@pytest.mark.parametrize("loss", [LOST, Signature("linearizable", "lost element")])
+def test_only_an_earlier_release_means_dirty_reads_by_a_loss(failed, accept, loss):
+    dirty = Signature("linearizable", "dirty read")
+    current = accept(failed(loss))
+    assert not current.accepts(failed(dirty), dirty)
+    assert not accept(failed(dirty)).accepts(failed(loss), loss)
+
+    old = msgspec.structs.replace(current, names_dirty_reads=False)
+    for accepted in (old, accept(failed(dirty), before=old)):
+        assert accepted.accepts_exactly(failed(dirty, loss))
+
+    assert not compare_campaigns([failed(loss)], [failed(dirty)]).new
+    assert compare_campaigns([msgspec.structs.replace(failed(loss), names_dirty_reads=True)], [failed(dirty)]).new
