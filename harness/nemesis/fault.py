@@ -45,6 +45,8 @@ class About(msgspec.Struct, frozen=True, kw_only=True):
     unproved_hint: str = ""
     """A likely reason why there is no evidence at all."""
     may_break: str = "nothing outside the node"
+    kinds: Mapping[str, str] = {}
+    """What each kind does, for the reader of a bug report, who does not know splitbrain."""
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct):
@@ -56,8 +58,6 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
 
     name: ClassVar[str]
     about: ClassVar[About]
-    effects: ClassVar[Mapping[str, str]] = {}
-    """What each kind does, in words for a reader who does not know splitbrain. `about.does` covers all kinds."""
     capability: ClassVar[Capability]
     """The capability that the environment must have."""
     capability_by_kind: ClassVar[Mapping[str, Capability]] = {}
@@ -153,11 +153,6 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, metaclass=AbstractStruct)
     def decode_injection(cls, resolved: Mapping[str, object]) -> Injection:
         """Build an injection from the `resolved` value of a history, a schedule or the undo log."""
         return msgspec.convert(resolved, cls.injection)
-
-    @classmethod
-    def reword(cls, description: str) -> str:
-        """Return the description of an injection for people. The text in histories cannot change."""
-        return description
 
     @classmethod
     def capabilities(cls) -> Mapping[str, Capability]:

@@ -6,6 +6,7 @@ from splitbrain.harness.agent.disk_layer.operations import DURABLE, MAX_OPERATIO
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.environments.crash_recorder import Crash, FileOperation
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.nemesis.faults.packets import spell_out_units
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.report.evidence import describe_evidence, read_losses
 from splitbrain.harness.safety.escape import short
@@ -27,7 +28,7 @@ def describe_crash(crash: Crash, results: SavedResults) -> str:
 def _describe_cause(row: FaultRow, node: str) -> str:
     """Name the fault, with its evidence only if that says what became of the node's data."""
     fault = fault_type(row.fault)
-    text = f"{row.fault}: {fault.reword(row.resolved)}"
+    text = f"{row.fault}: {spell_out_units(row.resolved)}"
     if loss := read_losses(row).get(node):
         return f"a power failure in which it lost {loss.summarize()} ({text})"
     if fault.loses_data or fault.capability is Capability.DISK:

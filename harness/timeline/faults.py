@@ -12,8 +12,8 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.environments.log_times import LogTimes
-from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.faults.events import EventFault, correct_delay
+from splitbrain.harness.nemesis.faults.packets import spell_out_units
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
 from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.safety.escape import short
@@ -86,7 +86,7 @@ def read_fault_rows(run: Path, results: SavedResults) -> list[FaultRow]:
 
     def correct(row: FaultRow) -> FaultRow:
         if row.fault != EventFault.name or not row.nodes or not can_measure(row.nodes[0]):
-            return replace(row, resolved=fault_type(row.fault).reword(row.resolved))
+            return replace(row, resolved=spell_out_units(row.resolved))
         return replace(row, resolved=correct_delay(row.resolved, partial(measure_delay_ms, row)))
 
     return [correct(row) for row in results.fault_rows]

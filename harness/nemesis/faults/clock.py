@@ -90,6 +90,14 @@ class ClockSkew(Injection, frozen=True):
         return f"the clock of {', '.join(wrong)} is still wrong" if wrong else None
 
 
+_EFFECTS = {
+    "offset": "sets the node's clock ahead or back for a while",
+    "step": "makes the node's clock jump ahead or back",
+    "rate": "makes the node's clock run too fast or too slowly",
+    "strobe": "switches the node's clock back and forth between the right time and a wrong one",
+}
+
+
 class ClockFault(NodeFault, frozen=True, kw_only=True):
     name = "clock"
     about = About(
@@ -97,15 +105,10 @@ class ClockFault(NodeFault, frozen=True, kw_only=True):
         requires="x86-64, seccomp and ptrace, unless the service has its own node clock or uses libfaketime",
         proof="the times that the node reads from its clock, against true time, during and after the fault",
         unproved_hint="the program may not have read any clock meanwhile",
+        kinds=_EFFECTS,
     )
     capability = Capability.CLOCK
     capability_by_kind = {"rate": Capability.CLOCK_RATE, "strobe": Capability.CLOCK_RATE}
-    effects = {
-        "offset": "sets the node's clock ahead or back for a while",
-        "step": "makes the node's clock jump ahead or back",
-        "rate": "makes the node's clock run too fast or too slowly",
-        "strobe": "switches the node's clock back and forth between the right time and a wrong one",
-    }
     choices = {"kind": {"offset": 2, "step": 2, "rate": 4, "strobe": 1}, "target": TARGET_WEIGHTS}
     parameters = {
         "offset": time_ms("2s", minimum=-_MAX_OFFSET_MS, maximum=_MAX_OFFSET_MS),

@@ -189,18 +189,21 @@ class WipeFault(DataFault, frozen=True, kw_only=True):
         return Wiped(self._choose_nodes(view, random))
 
 
+_EFFECTS = {
+    TRUNCATE: "kills the node, and restarts it with one of its files cut short",
+    FLIP: "kills the node, and restarts it with one bit flipped in one of its files",
+    DELETE: "kills the node, and restarts it with one of its files deleted",
+    ROLLBACK: "kills the node, and restarts it with an older copy of one of its files",
+}
+
+
 class DamageFault(DataFault, frozen=True, kw_only=True):
     name = "damage"
     about = _describe_fault(
         does="kills the node, and restarts it with one file truncated, deleted or rolled back, or with a flipped bit",
         proof="the file and what was done to it, and no older process listens on the node's port",
+        kinds=_EFFECTS,
     )
-    effects = {
-        TRUNCATE: "kills the node, and restarts it with one of its files cut short",
-        FLIP: "kills the node, and restarts it with one bit flipped in one of its files",
-        DELETE: "kills the node, and restarts it with one of its files deleted",
-        ROLLBACK: "kills the node, and restarts it with an older copy of one of its files",
-    }
     choices = {"kind": {TRUNCATE: 3, FLIP: 3, DELETE: 1, ROLLBACK: 2}, **DataFault.choices}
     text_parameters = {FILE: "wal/*.log"}
     injection = Damaged

@@ -273,6 +273,17 @@ class FaultyDisks(Injection, frozen=True, omit_defaults=True):
         return {node: size for node, size in free.items() if size is not None}
 
 
+_EFFECTS = {
+    "slow": "makes each fsync take longer",
+    "fail": "makes fsync or writes fail with an I/O error (EIO)",
+    "full": "makes writes that need new space fail, as on a full disk (ENOSPC)",
+    "lose": "is a power failure: the node is killed, loses what it has not synced to disk, and starts again",
+    "torn": "is a power failure in which a random part of what the node has not synced to disk survives",
+    "corrupt": "restarts the node with one bit of its data flipped, and later with that bit restored",
+    "fail-lose": "makes fsync fail (EIO), and then cuts the power, so that unsynced writes may be lost",
+}
+
+
 class DiskFault(NodeFault, frozen=True, kw_only=True):
     name = "disk"
     about = About(
@@ -280,17 +291,9 @@ class DiskFault(NodeFault, frozen=True, kw_only=True):
         requires="FUSE and seccomp, unless the service has its own file layer",
         proof="counts of delayed, failed, refused and unsynced operations; what was lost or corrupted; no free space",
         unproved_hint="the program may not have written or synced anything under node.data meanwhile",
+        kinds=_EFFECTS,
     )
     capability = Capability.DISK
-    effects = {
-        "slow": "makes each fsync take longer",
-        "fail": "makes fsync or writes fail with an I/O error (EIO)",
-        "full": "makes writes that need new space fail, as on a full disk (ENOSPC)",
-        "lose": "is a power failure: the node is killed, loses what it has not synced to disk, and starts again",
-        "torn": "is a power failure in which a random part of what the node has not synced to disk survives",
-        "corrupt": "restarts the node with one bit of its data flipped, and later with that bit restored",
-        "fail-lose": "makes fsync fail (EIO), and then cuts the power, so that unsynced writes may be lost",
-    }
     choices = {"kind": dict.fromkeys(_KINDS, 1), "target": {**TARGET_WEIGHTS, "leader": 5, "one": 6}}
     parameters = {"delay": time_ms("200ms")}
     text_parameters = {MODEL: "posix", _CALL: "write", _TIMES: "1"}

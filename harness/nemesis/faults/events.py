@@ -263,12 +263,23 @@ _INJECTION_BY_KIND: Mapping[str, type[Kill | Isolation | Pause | Replay]] = {
 }
 
 
+_EFFECTS = {
+    "kill": "kills the node (SIGKILL) right after the named step of Raft",
+    "power": "cuts the node's power right after the named step of Raft, so that unsynced writes may be lost",
+    "sync": "cuts the node's power during an fsync that follows the named step of Raft",
+    "cut": "cuts the node off from the others right after the named step of Raft",
+    "pause": "pauses the node (SIGSTOP) right after the named step of Raft",
+    "replay": "delivers old packets to the node again right after the named step of Raft",
+}
+
+
 class EventFault(Fault, frozen=True, kw_only=True):
     name = "events"
     about = About(
         does="crashes, isolates or pauses a node right after a rare event in its trace",
         requires="nodes that write Raft traces",
         proof="the process is gone or stopped; interrupted fsyncs; dropped or replayed packets",
+        kinds=_EFFECTS,
     )
     capability = Capability.KILL
     capability_by_kind = {
@@ -277,14 +288,6 @@ class EventFault(Fault, frozen=True, kw_only=True):
         "cut": Capability.PARTITION,
         "pause": Capability.PAUSE,
         "replay": Capability.PACKET_REPLAY,
-    }
-    effects = {
-        "kill": "kills the node (SIGKILL) right after the named step of Raft",
-        "power": "cuts the node's power right after the named step of Raft, so that unsynced writes may be lost",
-        "sync": "cuts the node's power during an fsync that follows the named step of Raft",
-        "cut": "cuts the node off from the others right after the named step of Raft",
-        "pause": "pauses the node (SIGSTOP) right after the named step of Raft",
-        "replay": "delivers old packets to the node again right after the named step of Raft",
     }
     choices = {
         "kind": {"kill": 1, "power": 2, "sync": 6, "cut": 2, "pause": 1, "replay": 2},

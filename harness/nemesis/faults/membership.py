@@ -154,20 +154,23 @@ def _applied_counts(observed: ClusterObservation, members: Mapping[Node, str]) -
     )
 
 
+_EFFECTS = {
+    "remove": "removes a member from the cluster, and later adds a new one in its place",
+    "add": "removes a member from the cluster, and at once adds a new one in its place",
+    "replace": "kills a member and deletes its data, and then replaces it with a new one",
+    "swap": "adds new members and removes as many old ones, in a single change",
+}
+
+
 class MembershipFault(NodeFault, frozen=True, kw_only=True):
     name = "membership"
     about = About(
         does="removes a member from the cluster and adds a replacement, or swaps two members at once",
         requires="an adapter with add_member and remove_member, or change_members",
         proof="the cluster has confirmed each change, and the new member is ready",
+        kinds=_EFFECTS,
     )
     capability = Capability.MEMBERSHIP
-    effects = {
-        "remove": "removes a member from the cluster, and later adds a new one in its place",
-        "add": "removes a member from the cluster, and at once adds a new one in its place",
-        "replace": "kills a member and deletes its data, and then replaces it with a new one",
-        "swap": "adds new members and removes as many old ones, in a single change",
-    }
     choices = {
         "kind": {"remove": 1, "add": 1, "replace": 2, "swap": 2},
         "target": {"one": 3, "leader": 3, "former-leader": 1, "behind": 1},

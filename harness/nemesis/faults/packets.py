@@ -130,26 +130,29 @@ def _count_packets(observed: Observations, node: Node, effect: str) -> int:
     return observed.increase(node, lambda observation: getattr(observation.get(QueueCounts), effect))
 
 
+_EFFECTS = {
+    "delay": "delays the packets that the node receives from other nodes",
+    "loss": "drops some of the packets that the node receives from other nodes",
+    "duplicate": "duplicates some of the packets that the node receives from other nodes",
+    "reorder": "changes the order of the packets that the node receives from other nodes",
+    "rate": "limits the bandwidth for the packets that the node receives from other nodes",
+    "replay": "delivers old packets and requests to the node again",
+}
+
+
 class PacketsFault(NodeFault, frozen=True, kw_only=True):
     name = "packets"
     about = About(
         does="delays, loses, duplicates, reorders or throttles packets from peers, or replays old ones",
         requires="iptables and NET_ADMIN, or a private namespace; statistic, NFQUEUE and TEE in the kernel",
         proof="packets that each node's filter dropped, or that its queue delayed, duplicated or reordered",
+        kinds=_EFFECTS,
     )
     capability = Capability.PACKET_QUEUE
     capability_by_kind = {
         "loss": Capability.PACKET_LOSS,
         "duplicate": Capability.PACKET_DUPLICATE,
         _REPLAY: Capability.PACKET_REPLAY,
-    }
-    effects = {
-        "delay": "delays the packets that the node receives from other nodes",
-        "loss": "drops some of the packets that the node receives from other nodes",
-        "duplicate": "duplicates some of the packets that the node receives from other nodes",
-        "reorder": "changes the order of the packets that the node receives from other nodes",
-        "rate": "limits the bandwidth for the packets that the node receives from other nodes",
-        "replay": "delivers old packets and requests to the node again",
     }
     choices = {"kind": dict.fromkeys([*_KINDS, _REPLAY], 1), "target": {**TARGET_WEIGHTS, "all": 10}}
     parameters = {
@@ -214,12 +217,6 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
         }
         return replace(defaults, **{name: size for name, size in overrides.items() if size is not None})
 
-    @classmethod
-    def reword(cls, description: str) -> str:
-        """Put units after their numbers: `delay_ms 50` becomes `delay 50 ms`."""
-        description = re.sub(r"_ms ([\d.e+-]+)", r" \1 ms", description)
-        return re.sub(r"_kbit ([\d.e+-]+)", r" \1 kbit/s", description)
-
     def resolve(self, view: ClusterView, random: Random) -> Injection:
         # The fault could not be proved on a node that no packet reaches. A scenario may heal that link later.
         nodes = choose_nodes(self.target, view if view.named else view.only_reachable, random)
@@ -228,3 +225,9 @@ class PacketsFault(NodeFault, frozen=True, kw_only=True):
             if self.kind == _REPLAY
             else ShapedTraffic(nodes, self.kind, self._traffic)
         )
+
+
+def spell_out_units(description: str) -> str:
+    """Return a fault's description with `delay 50 ms` for `delay_ms 50`. The text in histories cannot change."""
+    description = re.sub(r"\b(delay|jitter)_ms ([\d.e+-]+)", r"\1 \2 ms", description)
+    return re.sub(r"\brate_kbit ([\d.e+-]+)", r"rate \1 kbit/s", description)

@@ -91,19 +91,22 @@ class Throttled(Injection, frozen=True):
         return f"still limited: {', '.join(limited)}" if limited else None
 
 
+_EFFECTS = {
+    "duty": "slows the node down, by stopping and resuming it ten times a second",
+    "quota": "limits the CPU time of the node's container",
+}
+
+
 class SlowFault(NodeFault, frozen=True, kw_only=True):
     name = "slow"
     about = About(
         does="stops the node's process most of the time, ten times a second, or limits its CPU time",
         requires="nothing; for a quota, a container",
         proof="how often the process is found stopped; how long its control group was throttled",
+        kinds=_EFFECTS,
     )
     capability = Capability.SLOW
     capability_by_kind = {"quota": Capability.CPU_QUOTA}
-    effects = {
-        "duty": "slows the node down, by stopping and resuming it ten times a second",
-        "quota": "limits the CPU time of the node's container",
-    }
     choices = {"kind": {"duty": 1, "quota": 1}, "target": TARGET_WEIGHTS}
     # Under typical load a node needs 8 ms of CPU in every 100 ms, and its agent needs some to respond.
     parameters = {"share": share("80%", maximum=0.95), "quota": time_ms("5ms", minimum=1)}

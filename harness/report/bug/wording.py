@@ -136,12 +136,12 @@ def explain_faults(rows: Sequence[FaultRow]) -> list[str]:
 def _explain_fault(row: FaultRow) -> str:
     if is_custom_fault(row):
         return f"`{short(row.fault)}` is an action that the tester wrote for this system, and ran on the named nodes."
-    fault = FAULTS[row.fault]
+    about = FAULTS[row.fault].about
     without_pattern = re.sub(r"=/.*/", "", row.asked)  # as in `disk:lose:on=/compaction/`
     for word in without_pattern.split(":")[1:]:
-        if word in fault.effects:
-            return f"`{row.fault}` ({word}) {fault.effects[word]}."
-    return f"`{row.fault}` {fault.about.does}."
+        if word in about.kinds:
+            return f"`{row.fault}` ({word}) {about.kinds[word]}."
+    return f"`{row.fault}` {about.does}."
 
 
 def drop_references(text: str, timeline: str) -> str:

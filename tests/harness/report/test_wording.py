@@ -52,7 +52,7 @@ def test_each_promise_has_its_own_words(tmp_path, monkeypatch):
 @pytest.mark.parametrize("name", FAULTS)
 def test_each_kind_of_fault_is_explained_once(name):
     kinds = FAULTS[name].choices.get("kind", {})
-    assert FAULTS[name].effects.keys() == kinds.keys()
+    assert FAULTS[name].about.kinds.keys() == kinds.keys()
     rows = [row(f"{name}:{kind}:{target}") for kind in kinds or [""] for target in ("one", "all")]
     assert len(explain_faults(rows)) == len(rows) / 2
 

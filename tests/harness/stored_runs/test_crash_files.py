@@ -4,9 +4,12 @@ import shutil
 
 import pytest
 
+from splitbrain.checkers.result import Verdict
 from splitbrain.harness.environments.crash_recorder import Crash
+from splitbrain.harness.report.page.events import render_crashes
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.crash_files import list_damaged_records, locate_archive, locate_record, read_crashes
+from splitbrain.harness.stored_runs.run import SavedResults
 
 DAMAGE = {
     "missing": lambda path: None,
@@ -31,3 +34,4 @@ def test_a_record_that_is_not_read_is_named_once(tmp_path, damage):
     [sentence] = list_damaged_records(tmp_path)
     assert "n1/crash-2." in sentence
     assert str(tmp_path) not in sentence
+    assert "n1/crash-2." in render_crashes(tmp_path, SavedResults(verdict=Verdict.INVALID, reason=""))

@@ -148,7 +148,7 @@ def test_custom_faults_and_checks_may_have_any_name_and_evidence(run: Path) -> N
     ]
     write_results(run, {MARKUP: Check(Verdict.UNKNOWN, MARKUP, MARKUP)}, faults)
     report = build_report(run)
-    assert [fault.evidence for fault in report.data.faults] == [f"returned {[MARKUP]}", "none; it raised KeyError"]
+    assert [fault.evidence for fault in report.data.faults] == [f"result on {MARKUP}", "none; it raised KeyError"]
     assert not report.data.nodes[0].clocks
     assert "&gt; has no verdict</h2>" in report.content.evidence
     assert MARKUP not in report.render_html()
