@@ -82,7 +82,7 @@ class Results(msgspec.Struct, frozen=True):
     - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
     - `images` has the id of the image of each Compose service, or of each image that the adapter names.
     - `requests` says what was asked and what happened.
-    - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `safety.variables`.
+    - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `stored_runs.occurrences`.
     - `settings` are the settings of the system that were given or drawn.
     - `audit` says what clients looked at after the last fault.
     - `earlier_clusters` are the other clusters of a run that crashes first starts.

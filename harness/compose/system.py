@@ -104,7 +104,7 @@ class ComposeSystem(System):
         contents = [file.read_bytes() for file in cls.project.files]
         return repr((*contents, cls.project.find_variables()))
 
-    def add_deployed_values(self, inventory: Inventory) -> None:
+    def _add_deployed_values(self, inventory: Inventory) -> None:
         if self.project is not None:
             add_project_values(self.project, inventory)
 

@@ -22,6 +22,8 @@ CREDENTIAL_KEY = (
 """The end of an option's name, as in `--db-password` or `apiKey`. A cluster token is only the cluster's name."""
 
 _QUOTED = r"""(?P<quote>["'])(?P<value>(?:\\.|(?P=quote){2}|(?!(?P=quote))[^\\\n])+)(?P=quote)"""
+_NEXT_KEY = r"[;,&][a-z][\w.-]*=|;[a-z]+(?: [a-z]+)+="
+"""What follows a value in a list without spaces: `&user=` or `;User Id=`."""
 _CREDENTIALS = (
     # kv://app:VALUE@host, even with an unescaped `/` or `@`, but not kv://host:80/me@home
     r"""://[^\s:/"'\[]*:(?!\d+[/,"'])(?P<value>(?:(?!://|",)\S){1,2000}?)"""
@@ -33,13 +35,14 @@ _CREDENTIALS = (
     # A single letter means a password only to some programs: mysql -pVALUE, redis-cli -a VALUE
     r"""\b(?:(?:mysql|mariadb)[\w-]* (?:\S+ ){0,30}?(?-i:-p)|-cli (?:\S+ ){0,30}?-a )['"]?(?P<value>[^\s'"]+)""",
     r"\b(?-i:Bearer|Basic) (?P<value>(?![a-z]+(?:\s|$))[\w.~+/-]{8,}=*)",  # Bearer VALUE
+    rf"""{CREDENTIAL_KEY}[= ]'(?P<value>(?:'"'"'|'\\''|[^'\n])+)'(?!\S)""",  # --password 'VAL'"'"'UE'
     rf"""{CREDENTIAL_KEY}["']?[ \t]*[=:][ \t]*{_QUOTED}""",  # "password": "VALUE"
     rf"(?:{CREDENTIAL_KEY}|identified by)[ \t]+{_QUOTED}",  # PASSWORD 'VALUE'
     rf"""["']--[\w.-]*{CREDENTIAL_KEY}["'],\s*{_QUOTED}""",  # "--password", "VALUE"
     rf"""[?&][\w.-]*{CREDENTIAL_KEY}=(?P<value>[^\s&#"']+)""",  # ?password=VALUE&
-    rf"""{CREDENTIAL_KEY}=(?P<value>[^\s"'=]\S*?)(?=[;,&][\w .-]+=|["';,]*(?:\s|$))""",  # password=VALUE;user=app
+    rf"""{CREDENTIAL_KEY}=(?P<value>[^\s"'=]\S*?)(?={_NEXT_KEY}|["';,]*(?:\s|$))""",  # password=VALUE;user=app
     rf"""(?<![\w-])--?[\w.-]*{CREDENTIAL_KEY} +(?P<value>[^\s"'-][^\s"']*)""",  # --password VALUE
-    rf"""^[ \t]*[\w.-]*{CREDENTIAL_KEY}(?: *[=:] +|[ \t]+)(?P<value>[^\s"'=:]\S*)(?=\s*$| +#)""",  # password: VALUE
+    rf"""^[ \t]*[\w.-]*{CREDENTIAL_KEY}(?: *[=:] +|[ \t]+)(?P<value>[^\s"']\S*)(?=\s*$| +#)""",  # password: VALUE
     rf"{CREDENTIAL_KEY}>(?P<value>[^<\n]+)</",  # <password>VALUE</password>
 )
 
@@ -121,6 +124,7 @@ DECODINGS: dict[str, Callable[[str], str]] = {
     "from-url-query": unquote_plus,
     "from-backslash": _unescape,
     "from-sql": lambda text: text.replace("''", "'"),
+    "from-shell": lambda text: text.replace("'\"'\"'", "'").replace("'\\''", "'"),
     "from-html": html.unescape,
     "from-basic": _read_basic_password,
 }

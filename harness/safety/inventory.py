@@ -27,7 +27,7 @@ Variable = tuple[str, str]
 _RESERVED_NAMES = ("REPORT", "NEWLINE")
 """The script of a report sets these."""
 _CODE_SUFFIXES = (".py", ".lua", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".go", ".rs", ".java", ".c", ".exs")
-_PLACEHOLDER = r"\$[A-Z_\d]+|\$[a-z_]+|\$[({].*|\{[\w.\[\]'\"()!]*\}.*|\{\{.*|%(?:\(\w+\))?s|<\w+>|\*+"
+_PLACEHOLDER = r"\$[A-Z_\d]+|\$[a-z_]+|\$[({]\w.*|\{[\w.\[\]'\"()!]*\}.*|\{\{.*\}\}|%(?:\(\w+\))?s|<\w+>|\*+"
 """What stands for a credential in a script or a template, such as `$PASSWORD`, `{self.password}` or `%s`."""
 
 
@@ -92,9 +92,10 @@ class Inventory:
         """Add the credentials in a program's arguments."""
         for previous, word in pairwise(["", *words]):
             # Unlike in a text, such a credential reaches to the end of the word, whatever characters it has.
-            option = word if word.startswith("-") else f"{previous}={word}"
+            is_option = re.fullmatch(r"(?s)-[\w.-]+(?:=.*)?", word)
+            option = word if is_option else f"{previous}={word}"
             match = re.fullmatch(rf"(?is)-[\w.-]*?{CREDENTIAL_KEY}=(?P<value>.+)", option)
-            if match:
+            if match and (is_option or "=" not in previous):
                 self._add_credentials(option, [Credential(match.start("value"), match["value"], match["key"])])
             else:
                 self.add_text(word)

@@ -28,6 +28,7 @@ _SPECIAL_FORMS = {
     "\a": ["\\a"],
     "\v": ["\\v"],
     "\x1b": ["\\e", "\\E"],
+    "\t": ["  ", "   ", "    "],  # a timeline expands tabs
     "\n": ["\r\n"],
 }
 

@@ -20,9 +20,9 @@ from splitbrain.harness.systems.description import NodeDescription, list_variabl
 
 @runtime_checkable
 class HasDeployedValues(Protocol):
-    """An adapter whose nodes also get values from the files of a deployment."""
+    """An adapter whose nodes also get values from the files of a deployment. This is not a public interface."""
 
-    def add_deployed_values(self, inventory: Inventory) -> None: ...
+    def _add_deployed_values(self, inventory: Inventory) -> None: ...
 
 
 def _gather_outer_values(system: System, public: Iterable[str]) -> Inventory:
@@ -32,7 +32,7 @@ def _gather_outer_values(system: System, public: Iterable[str]) -> Inventory:
     inventory.add_public_words([*public, *product_words])
     inventory.add_variables(sorted(os.environ.items()))
     if isinstance(system, HasDeployedValues):
-        system.add_deployed_values(inventory)
+        system._add_deployed_values(inventory)
     for name, value in system.tuning.items():
         inventory.add_command([f"--{name}={value}"])
     return inventory

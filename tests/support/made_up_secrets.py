@@ -49,6 +49,7 @@ ESCAPINGS = {
     "repr": repr,
     "bytes": lambda text: repr(text.encode()),
     "terminal": escape.terminal,
+    "timeline": lambda text: escape.terminal(text.expandtabs(4)),
     "markdown": escape.markdown,
 }
 ENCODINGS = {

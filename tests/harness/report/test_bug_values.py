@@ -119,7 +119,10 @@ def test_the_password_of_a_url_need_not_be_escaped(secret, text):
     assert create(shell={"URL": text.replace("X", secret)}).hide(secret) == "$URL_PASSWORD"
 
 
-@pytest.mark.parametrize("arguments", [["--password", "made up;'x"], ["--db-password=made up;'x"]])
+@pytest.mark.parametrize(
+    "arguments",
+    [["--password", "made up;'x"], ["--db-password=made up;'x", "next"], ["-c", "kv --password 'made up;'\\''x'"]],
+)
 def test_a_credential_in_an_argument_reaches_to_its_end(arguments):
     assert create(command=["kvserver", *arguments]).hide("made up;'x") == "$PASSWORD"
 
