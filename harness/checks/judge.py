@@ -34,6 +34,7 @@ from splitbrain.harness.checks.outcome import Check, explain_failure
 from splitbrain.harness.checks.points import find_last_hit, list_point_rows, name_point, name_unsynced_files
 from splitbrain.harness.checks.recovery import check_recovery
 from splitbrain.harness.checks.requests import Requests, list_layers
+from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Downtime, Excuse
@@ -168,6 +169,8 @@ def judge(
     last_hit = find_last_hit(faults, observations.rounds)
     if last_hit is not None:
         checks = name_point(checks, last_hit)
+        if test.look_for:  # once more, since the point may have become the shape of its signature
+            checks = put_wanted_first(test.look_for, checks)
     if test.tests_first_start:
         checks = name_unsynced_files(checks, faults)
 
@@ -312,6 +315,8 @@ def _amend_checks(
     """Return the checks in the order of their importance, with what else is known about the run."""
     if any(map(observations.exit_policy.is_fatal, exits)):
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
+    if test.look_for:
+        checks = put_wanted_first(test.look_for, checks)
     if observations.replica_difference is not None:
         has_only_lag = observations.lag is not None and checks["linearizable"].verdict is not Verdict.INVALID
         name = "recovery" if has_only_lag else "linearizable"
@@ -419,6 +424,9 @@ def _check_cluster(
     policy = observations.exit_policy
     patterns = observations.fatal_log_patterns
     checks = {"recovery": check_recovery(test, observations, events)}
+    wanted = test.look_for
+    if wanted:  # only the logs of the first few exits are quoted
+        exits = sorted(exits, key=lambda node_exit: not is_wanted_exit(wanted, node_exit, policy))
     # In an aborted run, seeing no exit does not show that there was none.
     if observations.exits is not None and (exits or observations.failure is None):
         checks["exits"] = check_exits(exits, policy, patterns, observations.excuses)

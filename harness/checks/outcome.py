@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -98,6 +98,13 @@ def broken_invariants(violations: Sequence[InvariantViolation]) -> BrokenInvaria
     return BrokenInvariants(rule=broken[0].rule, invariants=broken)
 
 
+class Period(NamedTuple):
+    """A part of the history, in seconds."""
+
+    begin_s: float
+    end_s: float
+
+
 class CheckFailure(msgspec.Struct, frozen=True):
     """A violation with its description. `detail` may span many lines, such as those of a counterexample."""
 
@@ -109,6 +116,17 @@ class CheckFailure(msgspec.Struct, frozen=True):
     def identity(self) -> Identity:
         """The rule and shape of the violation, from which its signature is built."""
         return Identity(self.violation.rule, self.violation.shape)
+
+    @property
+    def period(self) -> Period | None:
+        """From the first to the last event that shows the violation. None if it has no time."""
+        times: list[float | None] = []
+        if isinstance(self.violation, Counterexample | IsolationAnomaly):
+            times = [time for op in self.violation.window for time in (op.call_time, op.return_time)]
+        elif isinstance(self.violation, LivenessViolation | DescribedViolation):
+            times = [self.violation.time_ns]
+        known_s = [time_ns / 1e9 for time_ns in times if time_ns is not None]
+        return Period(min(known_s), max(known_s)) if known_s else None
 
 
 class Check(msgspec.Struct, frozen=True):
@@ -135,6 +153,13 @@ class Check(msgspec.Struct, frozen=True):
         """The rule and shape of the first violation; None in the results of old versions."""
         return None if self.violation is None else Identity(self.violation.rule, self.violation.shape)
 
+    @property
+    def failures(self) -> list[CheckFailure]:
+        """The first violation and the `others`, if the check has failed."""
+        if self.verdict is not Verdict.INVALID or self.violation is None:
+            return []
+        return [CheckFailure(self.reason, self.detail, self.violation), *self.others]
+
 
 def failed_check(failures: Sequence[CheckFailure], legacy: Identity | None = None, is_complete: bool = True) -> Check:
     """Return an invalid check with the first failure of each signature.
@@ -156,6 +181,18 @@ def failed_check(failures: Sequence[CheckFailure], legacy: Identity | None = Non
         is_complete=is_complete,
         legacy=legacy or first.identity,
     )
+
+
+def combine_rounds(earlier: Check, later: Check) -> Check:
+    """Return the outcome of a check that ran after each of two rounds: the worse verdict, and all failures."""
+    if earlier.failures and later.failures:
+        is_complete = earlier.is_complete and later.is_complete
+        return failed_check([*earlier.failures, *later.failures], earlier.legacy, is_complete)
+    if later.verdict is Verdict.VALID:
+        return earlier
+    if earlier.verdict is Verdict.INVALID:
+        return msgspec.structs.replace(earlier, is_complete=False)
+    return later
 
 
 def explain_failure(check: Check, sentence: str) -> Check:

@@ -33,7 +33,7 @@ from splitbrain.harness.systems.base import System, has_built_in_nodes
 
 _EXCLUDED_OPTIONS = (
     *("system", "mutant", "nemesis", "concurrency", "rate"),
-    *("interval", "time_limit", "clock", "drop_data", "preload"),
+    *("interval", "time_limit", "clock", "drop_data", "preload", "look_for"),
 )
 """The options of `splitbrain run` that are irrelevant to a smoke test."""
 _NODES = 3

@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import msgspec
 
+from splitbrain.harness.checks.wanted import format_without_shape
 from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.stored_runs.artefact import Artefact
 from splitbrain.harness.version import VERSION
@@ -28,17 +30,28 @@ def _follows_seed(environment: str) -> bool:
     return environment == SimEnvironment.name or environment in WRAPPERS
 
 
+def look_for_failure(test: Test, failure: Signature | None) -> Test:
+    """Return a test that continues past other failures, so that a frequent bug does not hide the recorded one."""
+    if failure is None or test.look_for == str(failure):  # `shrink --same shape` has asked for the shape too
+        return test
+    return msgspec.structs.replace(test, look_for=format_without_shape(failure))
+
+
 def build_replay_test(artefact: Artefact, environment: str, number: int, aim_anew: bool = False) -> Test:
     """Return the test for replay `number`, counted from 0.
 
     Where the seed decides the run, it is the recorded one plus `number`. Unless `is_exact_replay` holds, faults
     follow the recorded schedule, and with `aim_anew` a fault that targeted the leader hits the current leader instead
     of the recorded node. A scenario is played again instead. In another environment, the options that only some
-    environments have are reset.
+    environments have are reset. A replay that need not match the recorded digest looks for the recorded failure.
     """
     seed = artefact.seed + (number if _follows_seed(environment) else 0)
     test = msgspec.structs.replace(artefact.definition, seed=seed, version=VERSION)
-    if is_exact_replay(artefact, environment):
+    is_exact = is_exact_replay(artefact, environment)
+    must_match_digest = is_exact and number == 0 and artefact.digest is not None
+    if not must_match_digest:
+        test = look_for_failure(test, artefact.failure)
+    if is_exact:
         return test
     if environment in WRAPPERS:
         test = msgspec.structs.replace(test, tuning=fix_tuning(artefact.definition).tuning)

@@ -1,11 +1,14 @@
-"""Notice the nodes that exit during the final phase, and start those whose exit the adapter expects."""
+"""Notice the nodes that exit during the final phase, and start those whose exit must not end the run."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit
+from splitbrain.harness.checks.wanted import is_wanted_exit
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.cluster.ledger import RECOVERY
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 
 
@@ -14,6 +17,27 @@ async def start_after_expected_exits(cluster: Cluster) -> None:
     if cluster.system.expected_exits and cluster.environment.policy.watches_exits:
         await cluster.exits.poll()
         await cluster.on_all(_list_expected(cluster), cluster.start)
+
+
+async def start_after_other_crashes(cluster: Cluster, test: Test) -> None:
+    """If the test looks for one failure, start the nodes that have crashed with another, which still fails the run."""
+    wanted = test.look_for
+    if not wanted or not cluster.environment.policy.watches_exits:
+        return
+    if wanted.partition(":")[0] == RECOVERY:  # a crash may be the very reason why the cluster does not recover
+        return
+    await cluster.exits.poll()
+    policy = ExitPolicy.from_system(cluster.system)
+    last_exits = {node_exit.node: node_exit for node_exit in cluster.exits.seen}
+    crashed = []
+    for node, last in last_exits.items():
+        if not policy.is_failure(last) or is_wanted_exit(wanted, last, policy):
+            continue
+        # An excused crash fails the run only if the node stays down, so a start could turn a failure into a pass.
+        is_excused = any(excuse_exit(last, cluster.ledger.excuses, is_certain) for is_certain in (True, False))
+        if not is_excused and node in cluster.list_required():
+            crashed.append(node)
+    await cluster.on_all(crashed, cluster.start)
 
 
 def _list_expected(cluster: Cluster) -> list[Node]:

@@ -8,11 +8,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.history import NEMESIS, Event, History, Key
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit, find_unexplained_exits
+from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
+from splitbrain.harness.checks.wanted import has_wanted, is_wanted_exit
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.run.history_file import HistoryFile
 from splitbrain.harness.workloads.base import Workload
 
@@ -35,19 +40,22 @@ def is_due_for_check(length: int, checked_length: int, short_length: int) -> boo
 
 
 class ViolationWatch:
-    """Checks the history so far, key by key, and the exits of nodes."""
+    """Checks the history so far, key by key, and the exits of nodes. With `--look-for`, only that failure counts."""
 
-    def __init__(self, cluster: Cluster, workload: Workload, recorder: HistoryFile, policy: ExitPolicy) -> None:
+    def __init__(self, test: Test, cluster: Cluster, workload: Workload, recorder: HistoryFile) -> None:
         self.seen_ns: int | None = None
         """When a violation was first seen."""
+        self._test = test
+        self._wanted = test.look_for
         self._cluster = cluster
         self._environment = cluster.environment
         self._workload = workload
         self._recorder = recorder
-        self._policy = policy
+        self._policy = ExitPolicy.from_system(cluster.system)
         self._next_check_ns = 0
         self._event_count = 0
         self._events_by_key: dict[Key, list[Event]] = {}
+        self._fault_times: list[int] = []
         self._checked_lengths: dict[Key, int] = {}
 
     def poll(self) -> bool:
@@ -67,7 +75,9 @@ class ViolationWatch:
         while self.seen_ns is None:
             await environment.sleep(max(_INTERVAL_NS, environment.now_ns() * (_TRACE_GROWTH - 1)) / 1e9)
             await environment.fetch(directory)
-            if check_raft_invariants(directory, environment.nodes).verdict is Verdict.INVALID:
+            check = check_raft_invariants(directory, environment.nodes)
+            is_wanted = not self._wanted or has_wanted(self._wanted, {"invariants": check})
+            if check.verdict is Verdict.INVALID and is_wanted:
                 self.seen_ns = self.seen_ns or environment.now_ns()
 
     def skip_new_events(self) -> None:
@@ -79,7 +89,9 @@ class ViolationWatch:
         events = self._recorder.peek(self._event_count)
         self._event_count += len(events)
         for event in events:
-            if event.process != NEMESIS:
+            if event.process == NEMESIS:
+                self._fault_times.append(event.time)
+            else:
                 self._events_by_key.setdefault(event.key, []).append(event)
         return list(dict.fromkeys(event.key for event in events if event.process != NEMESIS))
 
@@ -87,6 +99,8 @@ class ViolationWatch:
         """Return whether a node has exited in a way that fails the run."""
         excuses = self._cluster.ledger.excuses
         crashes = find_unexplained_exits([*filter(self._policy.is_failure, self._cluster.exits.seen)], excuses)
+        if self._wanted:
+            crashes = [crash for crash in crashes if is_wanted_exit(self._wanted, crash, self._policy)]
         return any(not excuse_exit(crash, excuses, is_certain=False) for crash in crashes)
 
     def _has_violation(self, changed_keys: Sequence[Key]) -> bool:
@@ -97,9 +111,17 @@ class ViolationWatch:
             events = self._events_by_key[key]
             if is_due_for_check(len(events), self._checked_lengths.get(key, 0), _SHORT_EVENTS):
                 self._checked_lengths[key] = len(events)
-                if self._is_invalid(events):
+                if self._is_invalid(events) and self._has_wanted_violation(events):
                     return True
         return False
+
+    def _has_wanted_violation(self, events: Sequence[Event]) -> bool:
+        """Return whether the invalid history of one key has the failure that the test looks for, if there is one."""
+        if not self._wanted:
+            return True
+        limit_s = self._environment.policy.prefix_budget.seconds or self._test.check_limit_s
+        check = check_history(replace(self._test, check_limit_s=limit_s), events, self._fault_times, lambda: None)
+        return has_wanted(self._wanted, {"linearizable": check})
 
     def _is_invalid(self, events: Sequence[Event]) -> bool:
         """Check the events of one key. Operations that are still pending count as indeterminate."""

@@ -13,6 +13,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.checks.custom import run_custom_checks
+from splitbrain.harness.checks.outcome import combine_rounds
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT, RETIRED_KEYS
@@ -29,7 +30,7 @@ from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.actors import Actors
-from splitbrain.harness.run.exit_watch import start_after_expected_exits
+from splitbrain.harness.run.exit_watch import start_after_expected_exits, start_after_other_crashes
 from splitbrain.harness.run.final_reads import FinalReads
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.base import Problem
@@ -117,6 +118,7 @@ class FinalPhase:
     async def heal_and_read(self) -> None:
         """End all faults, and record whether the cluster then becomes healthy and serves every key."""
         await self._end_faults(self._actors.faults)
+        await start_after_other_crashes(self._cluster, self._test)
         membership_problem = await self._settle_membership()
 
         injected = recorded_faults(self._session.list_active_events())
@@ -268,10 +270,9 @@ class FinalPhase:
             # These checks may compare more of the replicas than clients can read.
             await self._environment.sleep(session.system.convergence_s)
             rows = await run_checks()
-        # A check that had no verdict in an earlier round does not become valid in a later round.
-        observations.custom_checks = {
-            name: earlier.get(name, row) if row.verdict is Verdict.VALID else row for name, row in rows.items()
-        }
+        if earlier:
+            rows = {name: combine_rounds(earlier[name], row) for name, row in rows.items()}
+        observations.custom_checks = rows
 
     async def run_closing_audit(self) -> None:
         """Read once more, now with an audit, if the test's revision has that only at its very end."""

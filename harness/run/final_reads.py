@@ -15,7 +15,7 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.run.audit import Auditor
 from splitbrain.harness.run.convergence import Convergence, wait_without_audit
 from splitbrain.harness.run.driver import Driver, Worker
-from splitbrain.harness.run.exit_watch import start_after_expected_exits
+from splitbrain.harness.run.exit_watch import start_after_expected_exits, start_after_other_crashes
 from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations
 from splitbrain.harness.run.node_clients import NodeClients
 from splitbrain.harness.run.roll_call import RollCall, list_silent_nodes
@@ -110,6 +110,8 @@ class FinalReads:
                 self._observations.unrecovered = await self._describe_exits(exited)
                 break
             await start_after_expected_exits(cluster)
+            if attempt < _MAX_INTERRUPTED_AUDITS:  # or else the reads themselves probably crash the node
+                await start_after_other_crashes(cluster, self._test)
         if self._auditor is None:
             await self._run_system_probe(limit_s)
         self._record_summary(healed_index)

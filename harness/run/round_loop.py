@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import closing
 
 import msgspec
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.checks.wanted import has_wanted
+from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition import profiles
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.faults.disk import DiskFault
@@ -181,13 +185,14 @@ class _RoundLoop(msgspec.Struct):
         return is_wanted and session.workload.is_repeatable
 
     async def _has_failed(self) -> bool:
-        """Return whether a round is known to have failed."""
+        """Return whether a failure is known that ends the rounds: the wanted one, or one that cannot be passed."""
         session = self.session
         observations = session.observations
         if not self.final_phase.has_recovered or session.has_ended_early():
             return True
-        has_failed_check = any(check.verdict is Verdict.INVALID for check in observations.custom_checks.values())
-        if has_failed_check or observations.unserved_under_lasting_faults:  # the next round would overwrite these
+        if observations.unserved_under_lasting_faults:  # the next round would overwrite this
+            return True
+        if self._has_final_failure(observations.custom_checks):
             return True
 
         length = len(session.recorder)
@@ -199,4 +204,13 @@ class _RoundLoop(msgspec.Struct):
         if session.system.fatal_log_patterns or session.system.has_raft_traces:
             await fetch_logs(session)
         await collect_exits(session)
-        return judge(session.test, observations, session.list_active_events(), None).verdict is Verdict.INVALID
+        return self._has_final_failure(judge(session.test, observations, session.list_active_events(), None).checks)
+
+    def _has_final_failure(self, checks: Mapping[str, Check]) -> bool:
+        test = self.session.test
+        failed = [name for name, check in checks.items() if check.verdict is Verdict.INVALID]
+        # The next round would overwrite a failure of recovery, and a sweep must learn which point each failure had.
+        can_continue = RECOVERY not in failed and test.profile not in profiles.POINT_PROFILES
+        if test.look_for and can_continue:
+            return has_wanted(test.look_for, checks)
+        return bool(failed)

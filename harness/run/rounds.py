@@ -65,7 +65,7 @@ class RoundSource(Protocol):
         """Learn from a round that is over."""
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
-        """Return whether to continue after these rounds, none of which has failed."""
+        """Return whether to continue after these rounds, none of which has ended the run."""
 
     def amend(self, results: Results) -> Results:
         """Return the results of the run with what only the source knows about it."""

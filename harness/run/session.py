@@ -80,7 +80,7 @@ class Session:
         if test.has_revision(CLOSING_AUDIT) and isinstance(self.workload, Auditable) and self.workload.is_auditable:
             self.audited_workload = self.workload
             self.observations.successes = SuccessTable(test, self.workload, control.successes if control else None)
-        self.violation_watch = ViolationWatch(self.cluster, self.workload, recorder, self.observations.exit_policy)
+        self.violation_watch = ViolationWatch(test, self.cluster, self.workload, recorder)
 
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
         self.leftovers: str | None = None

@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.wanted import format_without_shape
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.failures.signature import Signature
+from splitbrain.harness.failures.signature import Signature, signature_of
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.replay.recurrence import find_recurrence
 from splitbrain.harness.run.launch import run_test
@@ -31,27 +32,40 @@ _SHORT_RECOVERY_S = 6.0
 
 _MAX_OPERATIONS_FOR_CONTROL_RUN = 60
 
-_SIGNS_OF_LOST_DATA = ("lost write", "stale read", "a version goes back", "two values under one version")
-
 
 class Target(msgspec.Struct, frozen=True):
     """The failure to preserve: the same check and rule, and optionally the same shape. Other checks may fail too.
 
-    If the failure `follows_point`, data that is lost there may show as a violation of another rule each time.
+    Data that a crash has lost may show as a violation of another rule each time. These `alike_rules` count too, if
+    the counterexample begins before a fault and ends after it.
     """
 
     signature: Signature
     same_shape: bool = False
     may_be_legacy: bool = False
-    follows_point: bool = False
+    alike_rules: tuple[str, ...] = ()
+
+    def apply_to(self, test: Test) -> Test:
+        """Return a test that looks for this failure."""
+        wanted = str(self.signature) if self.same_shape else format_without_shape(self.signature)
+        return replace(test, look_for=wanted)
 
     def find_in(self, results: Results) -> Signature | None:
         """Return the signature of a violation in `results` that matches this target, or None."""
         found = find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy)
-        is_lost_data = self.follows_point and not self.same_shape and self.signature.rule in _SIGNS_OF_LOST_DATA
-        rules = _SIGNS_OF_LOST_DATA if is_lost_data else ()
-        alike = (find_recurrence(replace(self.signature, rule=rule), results, may_be_legacy=False) for rule in rules)
-        return found or next(filter(None, alike), None)
+        return found or self._find_alike(results)
+
+    def _find_alike(self, results: Results) -> Signature | None:
+        name = self.signature.checker
+        if name not in results.failed_checks:
+            return None
+        for failure in results.checks[name].failures:
+            period = failure.period
+            if failure.violation.rule not in self.alike_rules or period is None:
+                continue
+            if any(period.begin_s <= fault.begin <= period.end_s for fault in results.faults):
+                return signature_of(name, failure)
+        return None
 
 
 class Reproduction(msgspec.Struct, frozen=True):

@@ -44,11 +44,11 @@ def add_comparison(summary: Summary, failure: RecordedFailure, tuning: str | Non
 
 
 def _list_options(test: Test) -> dict[str, Setting]:
-    """Return the options of a test, apart from the seed and the faults, which differ as a matter of course."""
+    """Return the options of a test, apart from the seed, the faults and `look_for`, which always differ."""
     return {
         "env": test.environment,
         "nodes": len(test.nodes),
-        **{name: getattr(test, name) or None for name in _PLAIN_OPTIONS},
+        **{name: getattr(test, name) or None for name in _PLAIN_OPTIONS if name != "look_for"},
         "time_limit": test.time_limit_s,
         **test.timeouts._asdict(),
     }

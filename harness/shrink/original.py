@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -13,6 +14,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
@@ -30,6 +32,8 @@ from splitbrain.harness.stored_runs.run import SavedResults, read_results
 from splitbrain.harness.workloads.pace import MIN_WRITERS
 
 _FIELDS_RESET_TO_DEFAULT = ("check_limit_s",)
+
+_SIGNS_OF_LOST_DATA = ("lost write", "stale read", "a version goes back", "two values under one version")
 
 
 class RecordedFailure(msgspec.Struct, frozen=True):
@@ -70,7 +74,8 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
             f"{path}: {subject} failed in this run; `splitbrain runs --verdict invalid` lists those to shrink"
         )
     follows_point = any(AT in window.asked for window in artefact.schedule)
-    target = Target(matches[0], same_shape, not (results and results.legacy_signatures), follows_point)
+    alike_rules = _list_alike_rules(matches[0], candidates) if follows_point and not same_shape else ()
+    target = Target(matches[0], same_shape, not (results and results.legacy_signatures), alike_rules)
     test = artefact.definition
     operations = None
     if test.operations:
@@ -79,6 +84,14 @@ def read_failure(path: Path, check: str | None = None, same_shape: bool = False,
         operations = results.operations.get("total")
     size = Size(len(artefact.schedule), operations, len(test.nodes), test.concurrency, test.time_limit_s)
     return RecordedFailure(artefact, run, target, size, results is not None and results.is_repeatable is False)
+
+
+def _list_alike_rules(wanted: Signature, recorded: Sequence[Signature]) -> tuple[str, ...]:
+    """Return the other ways in which lost data may show. Those that the run also had may belong to another bug."""
+    if wanted.rule not in _SIGNS_OF_LOST_DATA:
+        return ()
+    recorded_rules = {signature.rule for signature in recorded}
+    return tuple(rule for rule in _SIGNS_OF_LOST_DATA if rule not in recorded_rules)
 
 
 class Original(msgspec.Struct, frozen=True):
@@ -104,7 +117,7 @@ def to_original(failure: RecordedFailure, system: str | None = None, workload: s
     target = failure.target
     recorded = validate_test(with_code(artefact.definition, system, workload), runs_own_code=True)
     validate_test(with_schedule(recorded, artefact.schedule), runs_own_code=True)
-    test = _to_simulated_test(replace(artefact, definition=recorded))
+    test = target.apply_to(_to_simulated_test(replace(artefact, definition=recorded)))
     require_possible(test)
     at_ns = violation_ns(failure.run, target) if failure.run else None
     size = failure.size

@@ -25,7 +25,7 @@ from splitbrain.harness.shrink.attempt import Reproduction, first_leader, try_ca
 from splitbrain.harness.shrink.candidates import MIN_NODES, generate_candidate, generate_program_candidate
 from splitbrain.harness.shrink.original import Original
 from splitbrain.harness.shrink.pool import WorkerPool
-from splitbrain.harness.shrink.summary import Ending, Size, Summary
+from splitbrain.harness.shrink.summary import ONLY_WITH_MORE_FAULTS, Ending, Size, Summary
 
 _TARGET_SIZE = {"faults": 3, "operations": 12, "nodes": 4}
 """A size that is easy to read. No further round begins once a failure is this small."""
@@ -69,6 +69,7 @@ class SimulatorSearch:
         self.best: Reproduction | None = None
         self._reproduced: Reproduction | None = None
         self._is_minimal = False
+        self._has_failed_with_more_faults = False
         self._ended: Ending = "interrupted"
         self._pool = simulators
         self._original = original
@@ -136,6 +137,8 @@ class SimulatorSearch:
         if self._original.is_unrepeatable:
             yield "the original run is unrepeatable: a second run of its seed had another digest"
         if (best := self.best) is None:
+            if self._has_failed_with_more_faults:
+                yield ONLY_WITH_MORE_FAULTS
             return
         if self._ended != "done":
             cause = "the budget was spent" if self._ended == "budget" else "interrupted"
@@ -300,9 +303,10 @@ class SimulatorSearch:
         while pool.cpu_s < self._deadline_s and (batch := list(islice(untried, pool.jobs))):
             calls = [partial(try_candidate, self._target, test) for test in batch]
             latest_s = min(self._deadline_s + self._budget_s * _OVERRUN_SHARE, self._search_s)
-            failures = filter(None, pool.map(calls, latest_s - pool.cpu_s))
-            smallest = min(failures, key=lambda failure: failure.rank, default=None)
-            self._update_best(smallest)
+            outcomes = list(pool.map(calls, latest_s - pool.cpu_s))
+            for outcome in outcomes:
+                self._update_best(outcome)
+            smallest = min(filter(None, outcomes), key=lambda failure: failure.rank, default=None)
             if smallest is not None and (below is None or smallest.rank < below.rank):
                 return smallest
         return None
@@ -315,7 +319,9 @@ class SimulatorSearch:
 
     def _update_best(self, failure: Reproduction | None) -> None:
         """Make the failure the best one if it is smaller, and report progress."""
-        if failure is not None and (self.best is None or failure.rank < self.best.rank):
+        if failure is not None and failure.size.faults > self._original.size.faults:
+            self._has_failed_with_more_faults = True  # it may still be reduced, but is no result as it is
+        elif failure is not None and (self.best is None or failure.rank < self.best.rank):
             self.best = failure
         self._report(self)
 

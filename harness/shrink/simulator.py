@@ -50,13 +50,15 @@ def save_shrunk_run(
 ) -> tuple[Summary, ShrunkRun]:
     """Run the shrunk test again as an ordinary, stored run. Return the completed summary, and that run.
 
-    Raises `EnvironmentFailure` if the failure does not recur.
+    Raises `EnvironmentFailure` if the failure does not recur as it did in the search.
     """
     began_s = measure_cpu_s(test.simulates_programs)
     results = run_test(test, run, say)
     if (signature := target.find_in(results)) is None:
         cause = ", so the programs are unrepeatable" if test.simulates_programs else ""
         raise EnvironmentFailure(f"{run.path}: the shrunk run did not fail as before{cause}: {results.reason}")
+    if len(results.faults) > summary.before.faults:
+        raise EnvironmentFailure(f"{run.path}: the shrunk test had more faults than in the search; shrink it again")
     if results.is_repeatable is False:
         note = "the shrunk run is unrepeatable, so its replay and its exported test may pass"
         summary = replace(summary, minimal=False, notes=[*summary.notes, note])

@@ -15,6 +15,8 @@ SUMMARY = "shrink.json"
 SHRUNK = "shrunk"
 """The subdirectory of a failed campaign run that holds its shrunk run, which must not count as a separate run."""
 
+ONLY_WITH_MORE_FAULTS = "the failure recurred only in runs with more faults than the original, so none was saved"
+
 Ending = Literal["done", "budget", "interrupted"]
 Setting = str | int | float | bool | None
 
@@ -69,7 +71,7 @@ class Measurement(msgspec.Struct, frozen=True):
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of shrinking. If `after` is None, the failure was not reproduced, and there is no shrunk run.
+    """The result of shrinking. If `after` is None, there is no shrunk run.
 
     `minimal` means that, with this seed, no single fault can be removed. `notes` list what could not be reduced or
     confirmed. `original` is the path of the run or the artefact that was shrunk. Only a run that was shrunk on

@@ -15,7 +15,15 @@ from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
 from splitbrain.harness.nemesis.faults.partition import Partition
 from splitbrain.harness.nemesis.grudges import complete_grudge, one_way
 from splitbrain.harness.nemesis.option import format_fault
-from splitbrain.harness.nemesis.scenario import split_rounds
+from splitbrain.harness.nemesis.scenario import (
+    Scenario,
+    Step,
+    Wait,
+    WaitForPoint,
+    join_rounds,
+    list_specs,
+    split_rounds,
+)
 from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, Episode, PlannedFault
 
@@ -139,15 +147,34 @@ def list_candidates(recording: Recording) -> list[Candidate]:
     return list(dict.fromkeys([recording.to_candidate(()), *_rank_single_faults(recording, windows), *groups]))
 
 
-def list_episodes(test: Test, has_leader: bool, own_tuning: str | None) -> list[Candidate]:
+def list_episodes(test: Test, has_leader: bool, own_tuning: str | None, max_faults: int) -> list[Candidate]:
     """Return each of the last rounds of the test's scenario alone, the very last first, and then all rounds.
 
     The last round is first tried with the user's `own_tuning`, since the failure may not need what was drawn.
     """
     load = Candidate(len(test.nodes), test.concurrency, test.rate, has_leader, names=test.fixed_nodes)
-    rounds = [tuple(map(str, steps)) for steps in reversed(split_rounds(test.steps)[-_MAX_SINGLE_ROUNDS:])]
-    drawn = [Episode.from_scenario(load, scenario, test.tuning) for scenario in (*rounds, test.scenario or ())]
+    recorded = split_rounds(test.steps)
+    rounds = [_limit_faults([steps], max_faults) for steps in reversed(recorded[-_MAX_SINGLE_ROUNDS:])]
+    whole = _limit_faults(recorded, max_faults)
+    drawn = [Episode.from_scenario(load, scenario, test.tuning) for scenario in (*rounds, whole)]
     return list(dict.fromkeys([Episode.from_scenario(load, rounds[0], own_tuning), *drawn]))
+
+
+def _limit_faults(rounds: Sequence[Sequence[Step]], max_faults: int) -> Scenario:
+    """Join the last rounds that have at most so many faults, and cut the very last short if it has more.
+
+    The recorded steps can have more faults than their run, since they include those that a round did not get to.
+    """
+    kept = [list(steps) for steps in rounds]
+    while sum(len(list_specs(steps)) for steps in kept) > max_faults:
+        if len(kept) > 1:
+            del kept[0]
+            continue
+        (steps,) = kept
+        steps.pop()
+        while steps and isinstance(steps[-1], WaitForPoint):  # no node may be held without a fault
+            steps.pop()
+    return join_rounds(tuple(map(str, steps)) for steps in kept) or (str(Wait(_SINGLE_FAULT_S)),)
 
 
 def _rank_single_faults(recording: Recording, windows: Sequence[FaultWindow]) -> list[Candidate]:

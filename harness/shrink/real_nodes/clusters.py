@@ -29,7 +29,7 @@ from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.comparison import count_counterexample
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
 from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
-from splitbrain.harness.shrink.summary import Measurement
+from splitbrain.harness.shrink.summary import ONLY_WITH_MORE_FAULTS, Measurement
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.stored_runs.artefact import first_signature
 from splitbrain.harness.workloads import WORKLOADS
@@ -50,9 +50,14 @@ class FailedRun(NamedTuple):
 
 
 class FreshClusters:
-    """Runs variants of `test` in subdirectories of `scratch`, until `deadline_s` on the monotonic clock."""
+    """Runs variants of `test` in subdirectories of `scratch`, until `deadline_s` on the monotonic clock.
 
-    def __init__(self, test: Test, target: Target, scratch: Path, deadline_s: float, say: Say) -> None:
+    A run that needed more than `max_faults` in all its rounds counts as a failure, but is not kept.
+    """
+
+    def __init__(
+        self, test: Test, target: Target, scratch: Path, deadline_s: float, say: Say, max_faults: float = math.inf
+    ) -> None:
         self.count = 0
         self.failed_runs: dict[Candidate, FailedRun] = {}
         self.other_failures: Counter[str] = Counter()
@@ -61,6 +66,7 @@ class FreshClusters:
         self._target = target
         self._scratch = scratch
         self._deadline_s = deadline_s
+        self._max_faults = max_faults
         self._say = say
         self._notices: set[str] = set()
         self._has_formed_any = False
@@ -87,7 +93,29 @@ class FreshClusters:
         has_failed = self._target.find_in(results) is not None
         rounds_s = measure_rounds(results.rounds or ())
         is_conclusive = results.verdict is not Verdict.UNKNOWN
-        return AttemptOutcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive)
+        is_spoiled = not has_failed and self._has_ended_at_failure(results)
+        return AttemptOutcome(has_failed, rounds_s, time.monotonic() - began_s, has_formed, is_conclusive, is_spoiled)
+
+    def _has_ended_at_failure(self, results: Results) -> bool:
+        """Return whether the run had a failure that it could not continue past."""
+        if self._test.crashes_first_start:  # the next cluster would replace the files of the failed one
+            return bool(results.failed_checks)
+        return "recovery" in results.failed_checks
+
+    def repeat_until_kept(self, candidate: Candidate) -> None:
+        """Use the remaining time to get a run of the candidate with few enough faults, unless there is one."""
+        rounds = max(self._max_faults // max(len(candidate.faults), 1), 1)
+        # No round begins after the time limit, so the last one that is allowed must cross it.
+        time_limit_s = (rounds - 0.5) * candidate.seconds
+        while candidate not in self.failed_runs and time.monotonic() < self._deadline_s:
+            self.run(candidate, self._test, time_limit_s)
+
+    def choose_result(self, best: Candidate | None) -> Candidate | None:
+        """Return `best` if a run of it was kept, or else the candidate whose run has the fewest faults, if any."""
+        runs = self.failed_runs
+        if best in runs:
+            return best
+        return min(runs, key=lambda candidate: len(runs[candidate].results.faults), default=None)
 
     def run(self, candidate: Candidate, test: Test, time_limit_s: float) -> Results:
         """Run `test` with the candidate's scenario and a new seed, say what happened, and return the results."""
@@ -105,8 +133,13 @@ class FreshClusters:
                 self.other_failures[str(other)] += 1
             shutil.rmtree(path, ignore_errors=True)
             return results
+        if len(results.faults) > self._max_faults:
+            shutil.rmtree(path, ignore_errors=True)
+            return results
+        is_only_alike = signature.rule != self._target.signature.rule
+        size = count_counterexample(path, signature) or 0, len(results.faults), len(results.rounds or ())
         # A hurried run comes last, since a correct system may fail its replay. Of equal runs, the latest is kept.
-        rank = was_hurried, count_counterexample(path, signature) or 0, len(results.faults), len(results.rounds or ())
+        rank = was_hurried, is_only_alike, *size
         runs = [FailedRun(test, path, results, rank), *filter(None, [self.failed_runs.get(candidate)])]
         self.failed_runs[candidate], *worse = sorted(runs, key=lambda run: run.rank)
         for run in worse:
@@ -134,7 +167,7 @@ class FreshClusters:
         if self._target.find_in(results) is not None:
             return f"failed after {seconds:.1f} s"
         if results.verdict is Verdict.INVALID:
-            return f"failed differently: {first_signature(results)}"
+            return f"failed only differently in {seconds:.1f} s: {first_signature(results)}"
         return f"passed for {seconds:.1f} s" if results.verdict is Verdict.VALID else f"unknown: {results.reason}"
 
     def _shorten_timeouts(self, test: Test, is_smaller: bool) -> Test:
@@ -190,7 +223,11 @@ def list_notes(test: Test, search: ScenarioSearch, clusters: FreshClusters) -> l
         cause = f"the workload {workload.name} cannot run in rounds, because it does not set `is_repeatable`"
         notes.append(f"{cause}; each cluster ran a single round")
     score = search.scores[best] if best is not None and search.reliable is None else None
-    if score is not None and score.failures < score.attempts:
+    if best is not None and not clusters.failed_runs:
+        notes.append(f"{ONLY_WITH_MORE_FAULTS}; their scenario was: {'; '.join(best.apply_to(test).scenario or ())}")
+    elif best is not None and best not in clusters.failed_runs:
+        notes.append(f"another scenario failed more reliably, but only after more faults than the original: {best}")
+    elif score is not None and score.failures < score.attempts:
         rate = f"this scenario failed in {score.failures} of {score.attempts} attempts, and none failed reliably"
         notes.append(f"the failure is too rare to shrink in this time: {rate}; try a larger --wall")
     elif best is not None and not search.is_finished:

@@ -16,6 +16,8 @@ from msgspec import Struct
 from splitbrain.harness.shrink.real_nodes.candidate import SMALL_CLUSTER, Candidate
 
 _FAILURES_IN_A_ROW = 3
+_MAX_SPOILED = 3
+"""After this many spoiled attempts in a row, a candidate is taken to cause the other failure instead."""
 
 _ONE_ROUND_S = 0.001
 _LATER_TIME_LIMITS_S = (10.0, 30.0)
@@ -30,13 +32,17 @@ _MIN_MEASUREMENTS = 3
 
 
 class AttemptOutcome(NamedTuple):
-    """One attempt. `rounds_s` is the time of its rounds, and `wall_s` includes starting and removing the cluster."""
+    """One attempt. `rounds_s` is the time of its rounds, and `wall_s` includes starting and removing the cluster.
+
+    It `is_spoiled` if another failure has ended it, because it could not continue past that.
+    """
 
     has_failed: bool
     rounds_s: float
     wall_s: float
     has_formed: bool = True
     is_conclusive: bool = True
+    is_spoiled: bool = False
 
 
 Attempt = Callable[[Candidate, float], AttemptOutcome]
@@ -167,6 +173,14 @@ class ScenarioSearch:
         return all(self._try(candidate).has_failed for _ in range(times))
 
     def _try(self, candidate: Candidate) -> AttemptOutcome:
+        """Run one attempt, and repeat it if it is spoiled. Raises `_OutOfTimeError`."""
+        for _ in range(_MAX_SPOILED):
+            outcome = self._try_once(candidate)
+            if not outcome.is_spoiled:
+                break
+        return outcome
+
+    def _try_once(self, candidate: Candidate) -> AttemptOutcome:
         """Run one attempt and count it. Raises `_OutOfTimeError`."""
         if candidate.nodes in self.impossible_sizes:
             return AttemptOutcome(False, 0.0, 0.0, has_formed=False)

@@ -50,6 +50,7 @@ def shrink_to_scenario(
     began_s = time.monotonic()
     began_cpu_s = time.process_time()
     target = failure.target
+    test = target.apply_to(test)
     say(f"shrinking {target.signature} on {test.environment} nodes, for up to {wall_s:g} s")
 
     def say_with_time(text: str) -> None:
@@ -60,9 +61,10 @@ def shrink_to_scenario(
         return clusters.attempt(candidate, time_limit_s)
 
     with scratch_directory() as scratch:
-        clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time)
+        clusters = FreshClusters(test, target, scratch, began_s + wall_s, say_with_time, failure.size.faults)
         search = ScenarioSearch(_list_first_candidates(failure, test), attempt, began_s + wall_s - time.monotonic())
         ended, measured = _search_and_measure(search, test, clusters, say_with_time)
+        best = clusters.choose_result(search.best)
         summary = Summary(
             recorded_signature=target.signature,
             before=failure.size,
@@ -71,10 +73,10 @@ def shrink_to_scenario(
             runs=clusters.count,
             cpu_s=round(time.process_time() - began_cpu_s, 2),
             original=str(original),
-            measurement=summarize_measurements(target, measured),
+            measurement=summarize_measurements(target, measured) if best == search.best else None,
             wall_s=round(time.monotonic() - began_s, 1),
         )
-        if (best := search.best) is None:
+        if best is None:
             return summary, None
         shrunk = replace(best.apply_to(test), time_limit_s=choose_time_limit(search))
         run = create_directory(test)
@@ -103,6 +105,7 @@ def _search_and_measure(
             say("measuring the result on fresh clusters")
             for results in run_measurements(search.best, test, search, clusters):
                 measured.append(results)  # noqa: PERF402 - `list` would lose them all on Ctrl-C
+            clusters.repeat_until_kept(search.best)
     except KeyboardInterrupt:
         return "interrupted", measured
     if search.is_finished:
@@ -112,7 +115,8 @@ def _search_and_measure(
 
 def _list_first_candidates(failure: RecordedFailure, test: Test) -> list[Candidate]:
     if failure.artefact.scenario:
-        return list_episodes(test, test.has_leader, failure.artefact.definition.as_requested.tuning)
+        own_tuning = failure.artefact.definition.as_requested.tuning
+        return list_episodes(test, test.has_leader, own_tuning, failure.size.faults)
     return list_candidates(read_recording(test, failure.artefact.schedule, failure.run, failure.target))
 
 

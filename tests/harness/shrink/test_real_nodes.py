@@ -19,7 +19,7 @@ from splitbrain.harness.cli import call
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate, PlannedFault
-from splitbrain.harness.shrink.real_nodes.causes import Recording, list_candidates
+from splitbrain.harness.shrink.real_nodes.causes import Recording, list_candidates, list_episodes
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.real_nodes.search import AttemptOutcome, ScenarioSearch
@@ -205,6 +205,27 @@ def test_a_cluster_that_fails_to_start_by_chance_does_not_rule_out_its_size():
     search = ScenarioSearch(list_candidates(RECORDING), attempt, 600)
     search.run()
     assert (search.reliable.nodes, search.impossible_sizes) == (3, set())
+
+
+def test_attempts_that_another_failure_ends_do_not_make_a_scenario_unreliable():
+    numbers = count()
+
+    def attempt(candidate, time_limit_s):
+        is_spoiled = next(numbers) % 2 == 0
+        return AttemptOutcome("kill" in names(candidate) and not is_spoiled, 1, 2, is_spoiled=is_spoiled)
+
+    search = ScenarioSearch(list_candidates(RECORDING), attempt, 600)
+    search.run()
+    assert names(search.reliable) == {"kill"}
+
+
+@pytest.mark.parametrize("max_faults", range(5))
+def test_no_episode_has_more_faults_than_its_run_got_to(max_faults):
+    steps = ["start pause on n1", "wait up to 1s for any to reach /sync/", "start kill on source"]
+    test = define_case(seed=1, env="local", system="etcd", scenario=[*steps, "next round", *steps])
+    for episode in list_episodes(test, True, None, max_faults):
+        assert min(max_faults, 2) <= len(episode.faults) <= max_faults
+        validate_test(episode.apply_to(test), runs_own_code=True)
 
 
 def test_a_failure_under_load_is_amplified():

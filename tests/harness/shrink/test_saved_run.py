@@ -59,7 +59,7 @@ def begin_summary(failure):
 def fresh(original, failure, tmp_path, monkeypatch):
     """Return clusters, and a function that lets an attempt end with that counterexample and number of faults."""
     (scratch := tmp_path / "scratch").mkdir()
-    clusters = FreshClusters(TEST, failure.target, scratch, 0, lambda text: None)
+    clusters = FreshClusters(TEST, failure.target, scratch, 0, lambda text: None, max_faults=20)
 
     def attempt(left_out, faults, candidate=CANDIDATE, test=TEST):
         def pretend(test, directory, say):
@@ -80,6 +80,18 @@ def test_only_the_attempt_with_the_smallest_counterexample_and_then_the_fewest_f
     paths = [attempt(38, 1), attempt(0, 18), attempt(0, 3), attempt(0, 6), attempt(5, 1)]
     attempt(0, 1, test=replace(TEST, recovery_limit_s=1))
     assert [clusters.failed_runs[CANDIDATE].path] == list(paths[0].parent.iterdir()) == [paths[2]]
+
+
+def test_a_run_with_more_faults_than_the_original_is_never_the_result(fresh):
+    clusters, attempt = fresh
+    other = replace(CANDIDATE, clients=3)
+    attempt(0, 21)
+    assert clusters.choose_result(CANDIDATE) is None
+    attempt(0, 2, other)
+    assert clusters.choose_result(CANDIDATE) == other
+    kept = attempt(38, 20)
+    attempt(0, 21)
+    assert clusters.failed_runs[clusters.choose_result(CANDIDATE)].path == kept
 
 
 @pytest.mark.parametrize("drop_data", [False, True])

@@ -1,0 +1,73 @@
+"""Find the failure that a test looks for (`--look-for`) among those of a run, and report it before the others.
+
+This never changes a verdict, and drops no failure.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.anomalies.signature import find_violated_rule
+from splitbrain.checkers.budget import Budget, Meter
+from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.checkers.result import Result, Verdict
+from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.checks.node_exits import check_exits
+from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.cluster.exits import Exit
+from splitbrain.harness.cluster.ledger import EXITS
+from splitbrain.harness.failures.signature import Signature, all_signatures, legacy_signature, signature_of
+
+
+def format_without_shape(signature: Signature) -> str:
+    """Return the check and the rule, such as `linearizable: lost write`."""
+    return str(replace(signature, shape=""))
+
+
+def is_wanted(wanted: str, signature: Signature) -> bool:
+    """Return whether `wanted` is this signature, with or without its shape, or just its check."""
+    return wanted in (str(signature), format_without_shape(signature), signature.checker)
+
+
+def has_wanted(wanted: str, checks: Mapping[str, Check]) -> bool:
+    """Return whether a check has found the failure. It may have the signature of an earlier release."""
+    signatures = []
+    for name, check in checks.items():
+        if check.verdict is Verdict.INVALID:
+            signatures += [*all_signatures(name, check), legacy_signature(name, check)]
+    return any(is_wanted(wanted, signature) for signature in signatures)
+
+
+def is_wanted_exit(wanted: str, node_exit: Exit, policy: ExitPolicy) -> bool:
+    return has_wanted(wanted, {EXITS: check_exits([node_exit], policy)})
+
+
+def put_wanted_first(wanted: str, checks: dict[str, Check]) -> dict[str, Check]:
+    """Return the checks with that failure as the first of the first check, which is the one that reports describe."""
+    for name, check in checks.items():
+        failures = check.failures
+        first = next((failure for failure in failures if is_wanted(wanted, signature_of(name, failure))), None)
+        if first is None:
+            continue
+        others = [failure for failure in failures if failure is not first]
+        reordered = replace(check, reason=first.reason, detail=first.detail, violation=first.violation, others=others)
+        return {name: reordered} | {other: checks[other] for other in checks if other != name}
+    return checks
+
+
+def select_violation(result: Result, rule: str, events: Sequence[Event], budget: Budget) -> Result:
+    """Return a checker's result on the events with a violation of that rule in place of its first, if there is one."""
+    from splitbrain.checkers.further_violations import find_all_violations  # valid runs do not need it
+
+    if result.isolation is not None:
+        anomalies = sorted(result.isolation.anomalies, key=lambda anomaly: anomaly.rule != rule)
+        return dataclasses.replace(result, isolation=replace(result.isolation, anomalies=anomalies))
+    if result.violation is not None:
+        fault_times = [event.time for event in events if event.process == NEMESIS]
+        for violation in find_all_violations(result, Meter(budget), fault_times).violations:
+            if find_violated_rule(violation).rule == rule:
+                return result.with_violation(violation)
+    return result
