@@ -108,6 +108,9 @@ _PASSES_TO_FORGET: Mapping[Crash, int] = {**dict.fromkeys((*CRASHES, *ERRORS), 6
 A bug may not show every time, least of all after a torn write, and an episode may miss its point.
 """
 
+_RUNS_TO_FORGET = 100
+"""After so many runs in which a rule was not broken without a point, that bug is fixed, or too rare to mislead."""
+
 _MAX_SEEN = 2000
 """How many points are remembered. A program whose file names all differ has no end of points."""
 
@@ -152,7 +155,8 @@ class FailedPoint(Struct, frozen=True):
     """A crash after which a run failed. `seed` and `campaign` are those of the latest such run.
 
     A run with stress settings or many keys may reach points that others cannot. `passes` counts the retries that have
-    not failed. A failure that was stored without a `context` is retried in any.
+    not failed. A failure that was stored without a `context` is retried in any. `rules` are those that the run broke
+    (`run.blame`); earlier releases did not store them.
     """
 
     profile: str
@@ -168,6 +172,7 @@ class FailedPoint(Struct, frozen=True):
     first_context: Context | None = None
     action: PointName | None = None
     has_many_keys: bool = False
+    rules: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         return f"{self.crash} at `{self.point}` in {name_sweep(self.profile, self.action)}"
@@ -195,6 +200,7 @@ class Sweep(Struct):
     - `seen`: the points of all finished runs.
     - `absent`: the points for which each activity has waited in vain.
     - `surveyed`: the activities that have had a survey (`Aim.is_survey`).
+    - `without_point`: the rules that were broken without a crash point, and how many runs ago.
     """
 
     format: Literal[1] = 1
@@ -205,6 +211,7 @@ class Sweep(Struct):
     absent: dict[str, list[PointName]] = {}
     surveyed: list[str] = []
     contexts: Contexts = field(default_factory=Contexts)
+    without_point: dict[str, Count] = {}
 
     def choose(self, profile: str, activity: str, crashes: Sequence[Crash], random: Random) -> Aim:
         """Return the aim with the lowest cost among the reachable points, of which untried ones come first.
@@ -396,6 +403,19 @@ class Sweep(Struct):
             is_forgotten = passed.passes >= _PASSES_TO_FORGET[crash.crash]
             self.failures = others if is_forgotten else [*others, passed]
 
+    def note_rules(self, crash: FailedPoint | None, rules: Iterable[str], without_point: Iterable[str]) -> None:
+        """Remember the rules that a finished run has broken. `crash` is the one after which it failed, if any."""
+        if crash is not None:
+            self.note_outcome(replace(crash, rules=tuple(rules)), has_failed=True)
+        recent = {rule: age + 1 for rule, age in self.without_point.items() if age < _RUNS_TO_FORGET}
+        self.without_point = recent | dict.fromkeys(without_point, 0)
+
+    def is_specific(self, failure: FailedPoint) -> bool:
+        """Return whether its run broke a rule that was broken nowhere else, so that the point is the likely cause."""
+        at_other_points = {rule for other in self.failures if other.point != failure.point for rule in other.rules}
+        elsewhere = at_other_points.union(self.without_point)
+        return not failure.rules or not elsewhere.issuperset(failure.rules)
+
     def forget_contexts(self, failure: FailedPoint) -> None:
         """Let the retries of the failure take any call at its points."""
         widened = replace(failure, context=None, first_context=None)
@@ -409,6 +429,7 @@ class Sweep(Struct):
                 own |= {crash: max(count, own.get(crash, 0)) for crash, count in counts.items()}
         self.reachable |= other.reachable
         self.absent |= other.absent
+        self.without_point |= other.without_point
         self.contexts.merge(other.contexts)
         self.surveyed = sorted({*self.surveyed, *other.surveyed})
         self.note_seen(other.seen)

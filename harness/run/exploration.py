@@ -48,6 +48,7 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
+from splitbrain.harness.run.blame import assign_blame
 from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
 from splitbrain.harness.run.substitutes import SubstituteRounds
 from splitbrain.harness.safety.untrusted import BadRecord
@@ -64,12 +65,19 @@ _MIN_GUESS_S = 1.0
 _UNAIMED_SHARE = 1 / 3
 """The share of the episodes of `points-actions` that disturb an action without waiting for a point."""
 
+_SPARED_CONTROL_SHARE = 1 / 2
+"""The share of runs whose control keeps its power, if a loss has failed there but is not avoided.
+
+That power failure precedes all points of the first start, so it could otherwise end every run before any is tried.
+"""
+
 
 class ExploredRounds:
     """See `RoundSource`. One instance serves all clusters of a run that crashes first starts.
 
     The first episodes retry the points that have failed: in a campaign all that it has not seen fail, and otherwise
-    those that this seed found. Later ones avoid the points that still fail, so that these do not hide other bugs.
+    those that this seed found. Later ones avoid the points that still fail, so that these do not hide other bugs,
+    unless the same failure also occurs elsewhere.
     """
 
     records_steps = True
@@ -98,6 +106,8 @@ class ExploredRounds:
         self._aim: Aim | None = None
         self._retry: FailedPoint | None = None
         """The failure at which the current episode aims."""
+        self._failed_crash: FailedPoint | None = None
+        self._has_failed_round = False
         self._hits_before_retry = 0
         self._retried: list[str] = []
         self._warnings: dict[str, str] = {}
@@ -176,6 +186,9 @@ class ExploredRounds:
             sweep.contexts.note_passed(self._activity, passed)
             has_data_to_lose = passed and self._has_updates
             crashes = [crash for crash in self._crashes if crash != KILL] if has_data_to_lose else []
+            has_failed_before = any(failure.point == FIRST_UPDATES for failure in sweep.failures)
+            if has_failed_before and self.random.random() < _SPARED_CONTROL_SHARE:
+                crashes = []
             retry = self._choose_retry(sweep, is_control=True)
             self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
         if self._aim is None:
@@ -242,7 +255,8 @@ class ExploredRounds:
 
     def _avoid_failures(self, sweep: Sweep) -> Sweep:
         """Return the sweep with only the failures that this run avoids, and warn about them."""
-        avoided = [failure for failure in sweep.failures if self._campaign in (None, failure.campaign)]
+        confirmed = [failure for failure in sweep.failures if self._campaign in (None, failure.campaign)]
+        avoided = [failure for failure in confirmed if sweep.is_specific(failure)]
         for failure in avoided:
             self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
         return replace(sweep, failures=avoided)
@@ -259,6 +273,7 @@ class ExploredRounds:
         return replace(selected, given=spec.given)
 
     def note_outcome(self, played: Played, has_failed: bool) -> None:
+        self._has_failed_round = has_failed
         aim = self._aim
         if aim is None:
             return
@@ -312,6 +327,7 @@ class ExploredRounds:
             if has_failed or self._retry is None:
                 sweep.note_outcome(crash, has_failed)
         if has_failed:
+            self._failed_crash = crash
             self._retried.append(str(crash))
         self._warnings.pop(f"avoided {crash}", None)
 
@@ -361,10 +377,13 @@ class ExploredRounds:
         return False
 
     def amend(self, results: Results) -> Results:
-        """Remember the run's points. Add the failed points that it retried, and those that are left to its campaign."""
-        if results.points:
+        """Remember the run's points and failures. Add the points that it retried, and those left to its campaign."""
+        can_have_points = not find_situation(self._test).no_points
+        if results.points or (results.failed_checks and can_have_points):
+            blame = assign_blame(results, self._find_first_suspect_s(results))
             with self._memory.open() as sweep:
-                sweep.note_seen(row.point for row in results.points)
+                sweep.note_seen(row.point for row in results.points or ())
+                sweep.note_rules(self._failed_crash, blame.rules, blame.without_point)
 
         requests = list(results.requests)
         for name, count in Counter(self._retried).items():
@@ -374,6 +393,17 @@ class ExploredRounds:
             for failure in self._list_pending_retries()
         ]
         return add_warnings(replace(results, requests=requests), self._warnings)
+
+    def _find_first_suspect_s(self, results: Results) -> float | None:
+        """Return the time of the first crash at a point that may have made the run fail, or None if there was none."""
+        faults = results.faults
+        rounds = results.rounds or ()
+        # A failure that only the reads after the last round have shown may come from any round.
+        if self._has_failed_round and len(rounds) > 1:
+            faults = [fault for fault in faults if fault.begin >= rounds[-2].end]
+        # `FIRST_UPDATES` counts as a point, although its fault has none.
+        is_at_first_updates = self._failed_crash is not None and self._failed_crash.point == FIRST_UPDATES
+        return min((fault.begin for fault in faults if fault.point or is_at_first_updates), default=None)
 
     def _list_pending_retries(self) -> list[FailedPoint]:
         """Return the failed points that other runs of the campaign could retry, and that this run did not."""
