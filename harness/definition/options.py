@@ -236,12 +236,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         return SYSTEMS.find(self.system)
 
 
-def _require_signature(text: str) -> None:
-    check = text.partition(": ")[0]
-    if not check or " " in check or ":" in check:
-        raise UsageError(f"--look-for {short(text)}: must begin with a check, as in 'linearizable: lost write'")
-
-
 class OptionalSettings:
     """The options that a `Test` stores only if they are given, so that earlier releases can replay all other tests.
 
@@ -281,8 +275,7 @@ class OptionalSettings:
         str | UnsetType,
         Option(
             "The signature of a failure, such as 'linearizable: lost write', or just its check. The run continues "
-            "past other failures where it can, and reports this one first",
-            parse=_require_signature,
+            "past other failures where it can, and reports this one first"
         ),
     ]
 

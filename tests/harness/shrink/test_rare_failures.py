@@ -14,7 +14,6 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.outcome import Check, CheckFailure, DescribedViolation, combine_rounds, failed_check
 from splitbrain.harness.checks.wanted import format_without_shape, select_violation
-from splitbrain.harness.cli import call
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.replay.plan import build_replay_test
@@ -76,10 +75,6 @@ def test_a_custom_check_keeps_the_failures_of_earlier_rounds():
     assert combine_rounds(first, second).failures == [*first.failures, *second.failures]
     for verdict in (Verdict.VALID, Verdict.UNKNOWN):
         assert combine_rounds(first, Check(verdict, "")).failures == first.failures
-
-
-def test_a_rule_without_its_check_is_refused():
-    assert call(["run", "--env", "sim", "--look-for", "lost write"]) == 254
 
 
 @pytest.mark.integration
