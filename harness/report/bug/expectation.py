@@ -198,7 +198,7 @@ def _ask_queue(workload: Workload, history: KeyHistory) -> Question:
         max_missing=sum(op.status == "info" for op in history.list_possible("dequeue")),
     )
     if isinstance(workload, AtLeastOnceQueue):
-        expectation = expectation._replace(is_unique=False, max_missing=0)
+        expectation = expectation._replace(is_unique=False)
     else:
         delivered = [op.result for op in history.list_acknowledged("dequeue")]
         remaining = [element for element in expectation.allowed or () if element not in delivered]

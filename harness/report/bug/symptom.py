@@ -177,7 +177,7 @@ class Symptoms:
         value = padding.pad(update.value) if padding else update.value
         # A list beside a key holds further arguments, as in `put(key, name, value)`.
         values = value if isinstance(value, list) and update.key is not None else [value]
-        return [self._build_call(update.f, update.key, *values)._replace(form="update")]
+        return [self._build_call(update.f, update.key, *values)._replace(form="update", register=key)]
 
     def _build_call(self, f: str, *arguments: object) -> Call:
         method = self._workload.methods.get(f, f.replace("-", "_"))
@@ -250,6 +250,8 @@ class Symptoms:
         names = set(workload.operation_names())
         if isinstance(workload, HasStreamReads):
             names -= set(workload.stream_reads)
+        if len(self._nodes) > 1:
+            names &= set(workload.reads)  # an update through one node would change the right answer of the next
         replies = [op for op in later if op.f in names and op.status == "ok" and not op.echoed]
         if not replies:
             return None
@@ -262,7 +264,10 @@ class Symptoms:
                 earlier.append(replace(op, status="info", result=None, version=None, return_time=None))
         if self._is_invalid(earlier) or not self._is_invalid([*earlier, last]):
             return None
-        return Question(self._build_call(last.f, last.key, last.value), Expectation(none_of=[last.result]))
+        call = self._build_call(last.f, last.key, last.value)
+        if last.f not in workload.reads:
+            call = call._replace(form="update")
+        return Question(call, Expectation(none_of=[last.result]))
 
     def _is_invalid(self, operations: Sequence[Operation]) -> bool:
         try:

@@ -10,13 +10,7 @@ import sysconfig
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from splitbrain.harness.definition.builder import define
-from splitbrain.harness.definition.options import Options
-from splitbrain.harness.report.bug.document import BugReport
-from splitbrain.harness.report.bug.reproducer import Read
-from splitbrain.harness.safety.variables import Variables
 from support import crashing_store
 from support.layers import require_layers
 from support.local_commands import run_command
@@ -59,11 +53,10 @@ def export(directory, *options):
 
 
 def follow(report):
-    """Run the report's commands with a Python that has no splitbrain."""
-    [commands] = re.findall(r"```sh\n(.*?)```", (report / "README.md").read_text(), re.DOTALL)
+    """Run the report's script with a Python that has no splitbrain."""
     path = os.pathsep.join([sysconfig.get_config_var("BINDIR"), os.defpath])
     variables = {"PATH": path, "STORE_PASSWORD": SECRET}
-    return subprocess.run(["sh", "-c", commands], cwd=report, env=variables, capture_output=True, text=True, timeout=60)
+    return subprocess.run(["sh", report / "reproduce.sh"], env=variables, capture_output=True, text=True, timeout=60)
 
 
 @pytest.fixture(scope="module")
@@ -97,8 +90,9 @@ def test_the_commands_show_the_lost_write_and_no_file_has_the_secret(copy):
     violation = json.loads((copy / "run" / "results.json").read_text())["checks"]["linearizable"]["violation"]
     acknowledged = max(op["version"] or 0 for op in violation["window"])
     done = follow(report)
-    assert int(re.search(r"version=(\d+)", done.stdout)[1]) < acknowledged, done.stderr
-    assert (report / "n1" / "store.conf").read_text() == f"{report}/n1/data {SECRET}"
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert int(re.search(r"\(version (\d+)", done.stdout)[1]) < acknowledged
+    assert not (report / "n1" / "store.conf").exists()  # only the script's copy gets the secret
 
 
 @pytest.mark.slow
@@ -110,18 +104,16 @@ def test_the_commands_show_a_failed_recovery(tmp_path):
     )
     assert export(tmp_path, "--system", "adapter.py:Talkative").returncode == 0
     done = follow(tmp_path / "report")
-    assert (done.returncode, done.stderr) == (1, "the identity is empty\n")
+    assert (done.returncode, "the identity is empty" in done.stdout) == (1, True)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_system_s_own_client_reads_if_the_adapter_names_it(copy):
     with (copy / "adapter.py").open("a") as adapter:
-        adapter.write(
-            "\n    def read_command(self, node, key):\n        return ['echo', 'key', key, 'of', node.name]\n"
-        )
+        adapter.write("\n    def read_command(self, node, key):\n        return ['echo', f'key{key}of{node.name}']\n")
     assert export(copy, "--system", "adapter.py:Talkative").returncode == 0
-    assert re.search(r"key \d+ of n1", follow(copy / "report").stdout)
-    assert not (copy / "report" / "read.py").exists()
+    assert re.search(r"key\d+ofn1", follow(copy / "report").stdout)
+    assert not (copy / "report" / "adapter").exists()
 
 
 @pytest.mark.integration
@@ -150,29 +142,3 @@ def test_a_stored_run_cannot_name_other_files(copy):
     (copy / "run" / "n1" / "crash-99.json").write_text(json.dumps(record))
     assert export(copy, "--system", "adapter.py:Talkative").returncode == 0
     assert not [*copy.parent.glob("crash-*"), *(copy / "report").rglob("*.gz")]
-
-
-def test_values_are_hidden_even_if_short_cut_off_or_on_several_lines():
-    variables = Variables([("PIN", "4711"), ("DEBUG", "1"), ("CERTIFICATE", "first-line-of-it\nsecond-line-of-it")])
-    assert variables.hide("1 pin=4711 47110 second-line-of-it first-line-o...") == (
-        "1 pin=$PIN 47110 $CERTIFICATE $CERTIFICATE..."
-    )
-    assert Variables([("PW", 'pä"ss')]).hide(json.dumps(['pä"ss'])) == '["$PW"]'
-
-
-@pytest.mark.parametrize(
-    ("workload", "f", "expected"),
-    [
-        ("watch", "watch", Read("scan", 1, drains=False)),
-        ("feed", "watch", None),
-        ("own.py:OwnFeed", "watch", None),
-        ("queue", "dequeue", Read("dequeue", 1, drains=True)),
-    ],
-)
-def test_the_commands_read_only_with_a_call_that_needs_just_the_key(tmp_path, monkeypatch, workload, f, expected):
-    monkeypatch.chdir(tmp_path)
-    Path("own.py").write_text("from splitbrain.harness.workloads import watch\nclass OwnFeed(watch.Feed): pass")
-    checks = {"linearizable": {"verdict": "invalid", "violation": {"window": [{"f": f, "key": 1}]}}}
-    Path("results.json").write_text(json.dumps({"verdict": "invalid", "reason": "", "checks": checks}))
-    test = replace(define(Options(env="sim"), seed=1), workload=workload)
-    assert BugReport(tmp_path, test, tmp_path)._choose_read() == expected

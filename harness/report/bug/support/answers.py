@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 DAMAGED = "a string that no client wrote"
 _MAX_LISTED = 12
-_MAX_LENGTH = 200
+_MAX_LENGTH = 80
 
 
 class Answer(NamedTuple):

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
-from .answers import Answer, extract_content
+from .answers import Answer, extract_content, format_list
 
 STATE = Path(".state")
 ANY_KEY = "any"
@@ -42,7 +42,7 @@ class Call(NamedTuple):
     - `drained`: the call is repeated until it returns nothing, and each reply is an element.
     - `records`: the call is repeated from the offset after the last record.
     - `items`, `balances`: see `extract_content`.
-    - `update`: any reply will do.
+    - `update`: the call changes the system, so it is not repeated once it has succeeded.
 
     `register` is the key whose plain `read` has the same content, for a client that lacks the method.
     """
@@ -53,7 +53,7 @@ class Call(NamedTuple):
     register: int | str | None = None
 
     def __str__(self) -> str:
-        text = f"{self.method}({json.dumps(self.arguments)[1:-1]:.100})"
+        text = f"{self.method}({format_list(self.arguments)})"
         return _DESCRIPTIONS.get(self.form, "{}").format(text)
 
 
@@ -176,10 +176,15 @@ class _MethodClient:
         self._client: Any = None
         self._loop = asyncio.new_event_loop()
         self._drained: list[Any] = []
+        self._updated: Answer | None = None
 
     def ask(self, call: Call) -> Answer:
         try:
-            return self._ask(call)
+            if call.form != "update":
+                return self._ask(call)
+            if self._updated is None:
+                self._updated = self._ask(call)
+            return self._updated
         except (AttributeError, ImportError, NameError, TypeError) as error:
             self._client = None
             raise CannotAskError(f"the client raised {error!r}") from error
@@ -196,11 +201,8 @@ class _MethodClient:
         if self._client is None:
             self._client = self._finish(self._connect())
         has_method = getattr(self._client, call.method, None) is not None
-        if not has_method and call.form == "update":  # the test has built its objects on registers
-            return self._call("cas", [call.arguments[0], None, 1])
-        if not has_method and call.register is not None:
-            value = self._call("read", [call.register]).value
-            return Answer(extract_content(call.form, value) if call.form == "balances" else value)
+        if not has_method:
+            return self._use_register(call)
         if call.form == "drained":
             return self._drain(call)
         if call.form == "records":
@@ -212,6 +214,15 @@ class _MethodClient:
                 raise OSError("the transaction was aborted")
             *_, (_, _, value) = value
         return Answer(extract_content(call.form, value), version)
+
+    def _use_register(self, call: Call) -> Answer:
+        """The test builds sets, queues and the like on `read` and `cas`, if the client has only those."""
+        if call.register is None:
+            raise CannotAskError(f"the client has no method `{call.method}`")
+        if call.form == "update":
+            return self._call("cas", [call.register, None, 1])
+        value = self._call("read", [call.register]).value
+        return Answer(extract_content(call.form, value) if call.form == "balances" else value)
 
     def _drain(self, call: Call) -> Answer:
         """Return all elements that this client has got so far, also in earlier attempts."""

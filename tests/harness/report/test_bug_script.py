@@ -1,0 +1,269 @@
+"""`reproduce.sh` and `export --verify`, on runs of real nodes."""
+
+import io
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from support import restarted_store
+from support.local_commands import run_command
+from support.sweeps import sweep
+from support.waiting import eventually
+
+ADAPTER = Path(restarted_store.__file__)
+WRITES = ["wait up to 30s for an update", "wait 700ms"]
+CLIENT = """
+import json, os, socket, sys
+print(json.dumps({"type": "ready", "operations": ["read", "write"]}), flush=True)
+for request in map(json.loads, sys.stdin):
+    try:
+        with socket.create_connection((os.environ["SPLITBRAIN_ADDRESS"], os.environ["SPLITBRAIN_PORT"]), 4) as node:
+            node.sendall(json.dumps([request["f"], *request["args"]]).encode() + b"\\n")
+            reply = {"type": "ok", **json.loads(node.makefile().readline())}
+    except (OSError, ValueError) as error:
+        reply = {"type": "info", "error": str(error)}
+    print(json.dumps({"id": request["id"], **reply}), flush=True)
+"""
+
+
+def restart(nodes="all"):
+    return [*WRITES, f"start kill on {nodes}", "stop kill", "wait 1s"]
+
+
+def fail(directory, options, steps=None, system=ADAPTER, extra=()):
+    (directory / "steps.toml").write_text(f"steps = {json.dumps(steps or restart())}")
+    common = "--env local --nodes 1 --scenario steps.toml --time-limit 1 --rate 100 --seed 1 --directory run"
+    done = run_command(directory, "run", "--system", system, *common.split(), *options.split(), *extra)
+    assert done.returncode == 1, done.stdout + done.stderr
+    return done.stdout
+
+
+def export(directory, *options, system=ADAPTER):
+    done = run_command(directory, "export", "run", "--system", system, "--bug-report", "report", "--json", *options)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def assert_reproduced(directory, *options, system=ADAPTER):
+    summary = export(directory, "--verify", *options, system=system)
+    assert summary["outcome"] == "reproduced", (directory / "report" / "README.md").read_text()
+    assert leads_with_script(directory)
+    return summary["reason"]
+
+
+def leads_with_script(directory):
+    return "```sh" in (directory / "report" / "README.md").read_text().partition("## Steps")[0]
+
+
+def follow(report, **variables):
+    """Run the script as `env -i` would."""
+    return subprocess.run([report / "reproduce.sh"], env=variables, capture_output=True, text=True, timeout=120)
+
+
+def subclass(directory, body):
+    shutil.copy(ADAPTER.with_name("restarted_server.py"), directory)
+    (directory / "own.py").write_text(f"{ADAPTER.read_text()}\nclass Own(RestartedStore):\n    {body}\n")
+    return "own.py:Own"
+
+
+def write_archive(path, files):
+    with tarfile.open(path, "w:gz") as archive:
+        root = tarfile.TarInfo("data")
+        root.type = tarfile.DIRTYPE
+        root.mode = 0o755
+        archive.addfile(root)
+        for name, text in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(text)
+            archive.addfile(member, io.BytesIO(text.encode()))
+
+
+def list_processes_in(directory):
+    return [link for link in Path("/proc").glob("[0-9]*/cwd") if os.path.realpath(link).startswith(str(directory))]
+
+
+@pytest.fixture(scope="module")
+def failed_start(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("exit")
+    steps = ["wait up to 30s for an update", "start kill on all", "stop kill"]
+    (directory / "out").write_text(fail(directory, "--tuning bug=exit --recovery-timeout 5", steps))
+    return directory
+
+
+@pytest.fixture
+def copy(failed_start, tmp_path):
+    return Path(shutil.copytree(failed_start, tmp_path / "a copy", symlinks=True))
+
+
+@pytest.mark.integration
+def test_the_script_sets_the_node_up_shows_its_exit_and_leaves_nothing(copy):
+    assert "--verify" in (copy / "out").read_text()
+    assert "a stale lock file" in assert_reproduced(copy)
+    files = sorted(copy.rglob("*"))
+    done = follow(copy / "report", TMPDIR=str(copy))
+    assert (done.returncode, "a stale lock file" in done.stdout, done.stderr) == (1, True, "")
+    assert sorted(copy.rglob("*")) == files
+
+
+@pytest.mark.slow
+def test_a_script_that_was_not_run_comes_last(copy):
+    assert export(copy)["outcome"] == "not tried"
+    assert not leads_with_script(copy)
+
+
+@pytest.mark.slow
+def test_another_exit_with_the_same_status_is_no_reproduction(copy):
+    system = subclass(copy, "def setup_commands(self, node, nodes): return []")
+    assert export(copy, "--verify", system=system)["outcome"] == "not reproduced"
+    assert not leads_with_script(copy)
+    assert follow(copy / "report").returncode == 2
+
+
+@pytest.mark.slow
+def test_a_program_in_the_data_comes_from_the_adapter(copy):
+    files = {"data/members": "[]", "data/server.py": f"open({str(copy / 'executed')!r}, 'w')"}
+    write_archive(copy / "run/n1/crash-1.tar.gz", files)
+    assert_reproduced(copy)
+    assert not (copy / "executed").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("damage", ["truncated", "escaping", "record"])
+def test_a_damaged_file_is_named_and_not_shipped(copy, damage):
+    archive = copy / "run/n1/crash-1.tar.gz"
+    if damage == "truncated":
+        os.truncate(archive, archive.stat().st_size // 2)
+    elif damage == "escaping":
+        write_archive(archive, {"data/../../escaped": "x"})
+    else:
+        (copy / "run/n1/crash-1.json").write_text("{")
+    summary = export(copy, "--verify")
+    assert summary["outcome"] == "not tried"
+    assert "crash-1" in summary["damage"][0]
+    assert "crash-1" in (copy / "report/README.md").read_text()
+    assert not list((copy / "report").rglob("*.gz"))
+
+
+@pytest.mark.slow
+def test_an_earlier_crash_is_tried_too(copy):
+    record = json.loads((copy / "run/n1/crash-1.json").read_text())
+    (copy / "run/n1/crash-9.json").write_text(json.dumps({**record, "number": 9, "time": record["time"] + 1}))
+    write_archive(copy / "run/n1/crash-9.tar.gz", {"data/log": "not JSON"})
+    assert_reproduced(copy)
+    assert "crash-1.tar.gz" in (copy / "report/reproduce.sh").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("attribute", "environment"), [("image = 'kv:1'", "local"), ("about = ''", "docker")])
+def test_commands_for_a_container_do_not_run_here(copy, attribute, environment):
+    touch = ["touch", str(copy / "executed")]
+    system = subclass(copy, f"{attribute}\n    def setup_commands(self, node, nodes): return [{touch}]")
+    artefact = copy / "run/artefact.json"
+    artefact.write_text(artefact.read_text().replace('"local"', f'"{environment}"'))
+    assert export(copy, "--verify", system=system)["outcome"] == "not tried"
+    if environment == "docker":
+        assert follow(copy / "report").returncode == 2
+    assert not (copy / "executed").exists()
+
+
+@pytest.mark.slow
+def test_the_time_limit_and_a_signal_end_all_processes(copy, monkeypatch):
+    scratch = copy / "scratch"
+    scratch.mkdir()
+    monkeypatch.setenv("TMPDIR", str(scratch))
+    system = subclass(copy, "def setup_commands(self, node, nodes): return ['touch up; setsid -w tail -f /dev/null']")
+    assert export(copy, "--verify", "--time-limit", "1", system=system)["outcome"] == "not reproduced"
+    assert (list_processes_in(scratch), list(scratch.iterdir())) == ([], [])
+
+    with subprocess.Popen([copy / "report/reproduce.sh"]) as script:
+        eventually("the set-up runs", lambda: list(scratch.glob("*/n1/up")), 30)
+        script.send_signal(signal.SIGTERM)
+        assert script.wait(30) == 2
+    eventually("all processes have ended", lambda: not list_processes_in(scratch), 30)
+    assert list(scratch.iterdir()) == []
+
+
+@pytest.mark.slow
+def test_the_script_cannot_change_the_stored_run(copy):
+    system = subclass(copy, f"def setup_commands(self, node, nodes): return [{['touch', str(copy / 'run/new')]}]")
+    assert export(copy, "--verify", system=system)["outcome"] == "not reproduced"
+    assert not (copy / "run/new").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    ["--pytest t.py --verify", "--bug-report r --time-limit 5", "--bug-report r --verify --time-limit 0"],
+)
+def test_an_option_that_would_be_ignored_is_refused(copy, options):
+    assert run_command(copy, "export", "run", "--system", ADAPTER, *options.split()).returncode == 254
+
+
+@pytest.mark.slow
+def test_peers_are_started_at_the_addresses_that_their_data_names(tmp_path):
+    fail(tmp_path, "--nodes 3 --tuning bug=greeting --workload eventual-register --recovery-timeout 5")
+    assert "unknown entry" in assert_reproduced(tmp_path)
+    assert follow(tmp_path / "report").returncode == 1
+
+
+@pytest.mark.slow
+def test_every_node_is_asked_and_peers_that_did_not_crash_have_their_final_data(tmp_path):
+    steps = [*WRITES, "start kill on n3", "stop kill"]
+    system = subclass(tmp_path, "convergence_s = 0.5")
+    fail(tmp_path, "--nodes 3 --tuning bug=replica --workload eventual-register --preload 300", steps, system)
+    assert "n3" in assert_reproduced(tmp_path, system=system)
+    assert sorted(path.parent.name for path in tmp_path.glob("report/*/final.tar.gz")) == ["n1", "n2"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    sweep(
+        [
+            "--workload set",
+            *(f"--workload {name}" for name in ("register", "counter", "queue", "log")),
+            *(f"--tuning bug={bug} --recovery-timeout 5" for bug in ("line", "hang", "read-only")),
+            "--env sim",
+        ],
+        few=1,
+    ),
+)
+def test_each_kind_of_failure_is_reproduced(tmp_path, options):
+    fail(tmp_path, options)
+    assert_reproduced(tmp_path)
+
+
+@pytest.mark.slow
+def test_a_client_program_asks_only_if_the_user_names_it(tmp_path):
+    (tmp_path / "client.py").write_text(CLIENT)
+    client = ["--client", "python3 client.py"]
+    fail(tmp_path, "--concurrency 2", extra=client)
+    assert_reproduced(tmp_path, *client)
+    assert (tmp_path / "report/adapter/client.py").exists()
+    shutil.rmtree(tmp_path / "report")
+    export(tmp_path)
+    assert "client.py" not in (tmp_path / "report/reproduce.sh").read_text()
+
+
+@pytest.mark.slow
+def test_a_failure_that_is_not_in_the_data_is_not_reproduced(tmp_path):
+    fail(tmp_path, "--tuning bug=outside")
+    assert export(tmp_path, "--verify")["outcome"] == "not reproduced"
+    assert not leads_with_script(tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier", sweep([restart("n3"), WRITES], few=1))
+def test_a_stale_read_in_a_partition_is_not_reproduced(tmp_path, earlier):
+    if not shutil.which("redis-server"):
+        pytest.skip("redis-server is not installed")
+    steps = [*earlier, "start partition:one on n3", "wait 2s", "stop partition"]
+    fail(tmp_path, "--nodes 3 --tuning reads=replica", steps, "redis")
+    assert export(tmp_path, "--verify", system="redis")["outcome"] != "reproduced"
+    assert not leads_with_script(tmp_path)
