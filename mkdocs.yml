@@ -57,6 +57,7 @@ nav:
       - Check Raft traces: raft-traces.md
       - Read reports: reports.md
       - Find the cause of a failure: causes.md
+      - Write a bug report: bug-reports.md
       - Reproduce a failure: reproduce.md
       - Replay any program exactly: vm.md
       - Write a scenario: scenarios.md

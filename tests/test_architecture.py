@@ -29,9 +29,11 @@ RAFT_USERS = {
     *(SIMULATOR / "raft").glob("*.py"),
     *(ROOT / "harness" / name for name in ("systems/builtin/raft.py", "definition/options.py", "commands/listings.py")),
     RAFT_TUNING,
+    RAFT_TUNING.with_name("raft_read.py"),
 }
 """The files of the harness that may import `raft_impl`: its simulator, its adapter, and those that list its mutants."""
 VIRTUAL_KERNEL = SIMULATOR / "programs" / "virtual_kernel"
+RENAMED = {AGENT, VIRTUAL_KERNEL, ROOT / "harness" / "report" / "bug" / "support"}
 ENTRANCE = ROOT / "src" / "splitbrain"
 """The one importable name. It has symlinks to the packages, whose files are read where they are."""
 FILES = [
@@ -125,7 +127,7 @@ def imports(nodes: Iterable[ast.AST], path: Path) -> Iterator[str]:
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
-            assert not node.level or {AGENT, VIRTUAL_KERNEL} & {*path.parents}, "only they have other names elsewhere"
+            assert not node.level or RENAMED & {*path.parents}, "only they have other names elsewhere"
             home = ("splitbrain", *path.relative_to(ROOT).parts[: -node.level]) if node.level else ()
             module = ".".join([*home, *([node.module] if node.module else [])])
             yield from (f"{module}.{alias.name}" for alias in node.names)
@@ -409,6 +411,8 @@ def test_a_run_prints_only_progress_without_storing_it():
     assert places == {
         # Warnings, and the failure to store them.
         *("nodes/warnings.py:add", "compose/project.py:_show", "run/runner.py:save_results"),
+        # A program of its own, for bug reports.
+        "systems/builtin/raft_read.py:",
         # How the test is set up.
         *("run/launch.py:run_here", "vm/host.py:run", "vm/host.py:_execute", "compose/environment.py:_announce"),
         *("environments/docker/environment.py:_create_with_published_ports", "environments/ssh/login.py:new_client"),

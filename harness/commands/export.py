@@ -16,6 +16,7 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.models.properties import is_property_model
 from splitbrain.checkers.result import Verdict
+from splitbrain.harness.checks.wanted import select_violation
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
@@ -27,6 +28,7 @@ from splitbrain.harness.definition.variation import follows_from_seed
 from splitbrain.harness.environments.sim.raft.environment import SimEnvironment
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis import fault_type
+from splitbrain.harness.replay.plan import look_for_failure
 from splitbrain.harness.replay.trust import with_code, with_hosts, with_sensitive_settings
 from splitbrain.harness.report.regression import (
     choose_history,
@@ -44,7 +46,7 @@ from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
-from splitbrain.harness.stored_runs.run import load_results, read_isolation_level
+from splitbrain.harness.stored_runs.run import load_results, read_events, read_isolation_level
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload
@@ -237,6 +239,7 @@ def _build_live_test(artefact: Artefact, test: Test, path: Path) -> Test:
     evidence of its fault, without which the test could not pass.
     """
     test = msgspec.structs.replace(test, environment=unwrap(test.environment))
+    test = look_for_failure(test, artefact.failure)
     scheduled = validate_test(with_schedule(test, artefact.schedule), runs_own_code=True)
     if artefact.scenario:
         test = validate_test(with_scenario(test, artefact.scenario), runs_own_code=True)
@@ -299,6 +302,8 @@ def _render_history_test(artefact: Artefact, run: Path, is_trusted: bool) -> str
     recorded_history = jsonl.read(history, truncated_tail="drop")
     budget = Budget(seconds=test.check_limit_s)
     result = _create_workload(test, run, is_trusted).check(recorded_history, budget)
+    if test.look_for and artefact.failure:  # the failure of the run need not be the first in its history
+        result = select_violation(result, artefact.failure.rule, read_events(history) or (), budget)
     if result.isolation is not None and result.anomaly is not None:
         return render_transactions_test(artefact, recorded_history, result.isolation)
     if result.violation is None:

@@ -9,11 +9,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.safety import untrusted
-from splitbrain.harness.safety.archives import find_archive_problem
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, node_files
-
-__all__ = ["find_archive_problem", "list_damaged_records", "locate_archive", "locate_record", "read_crashes"]
 
 _MAX_CRASHES = 100
 
@@ -42,15 +39,19 @@ def read_crashes(run: Path) -> list[Crash]:
 def list_damaged_records(run: Path) -> list[str]:
     """Return a sentence for each record or archive that `read_crashes` leaves out. The caller must escape it."""
     records = _list_records(run)
+    archives = node_files(run, "crash-*.tar.gz")
     reasons = {}
     for path in records[:_MAX_CRASHES]:
         try:
-            _load_record(run, path)
+            crash = _load_record(run, path)
         except BadRecord as error:
             reasons[path] = f"it is damaged ({error.reason})"
+            continue
+        if crash.no_data is None and locate_archive(run, crash) not in archives:
+            reasons[locate_archive(run, crash)] = "it is missing, or not a regular file"
     if len(records) > _MAX_CRASHES:
         reasons[records[_MAX_CRASHES]] = f"only the first {_MAX_CRASHES} of {len(records):,} records are read"
-    for path in node_files(run, "crash-*.tar.gz")[:_MAX_CRASHES]:
+    for path in archives[:_MAX_CRASHES]:
         record = path.with_name(path.name.removesuffix(".tar.gz") + ".json")
         if record not in records:
             reasons[path] = f"its record {short(record.name)} is missing"

@@ -9,9 +9,9 @@ from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.report.crash_text import describe_crash, describe_limits, format_operations
 from splitbrain.harness.report.html import escape_html
 from splitbrain.harness.report.page.document import encode_json
+from splitbrain.harness.safety.archives import find_archive_problem
 from splitbrain.harness.safety.escape import shell
 from splitbrain.harness.stored_runs.crash_files import (
-    find_archive_problem,
     list_damaged_records,
     locate_archive,
     read_crashes,

@@ -134,11 +134,13 @@ def test_a_program_in_the_data_comes_from_the_adapter(copy):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("damage", ["truncated", "escaping", "record"])
+@pytest.mark.parametrize("damage", ["truncated", "escaping", "missing", "record"])
 def test_a_damaged_file_is_named_and_not_shipped(copy, damage):
     archive = copy / "run/n1/crash-1.tar.gz"
     if damage == "truncated":
         os.truncate(archive, archive.stat().st_size // 2)
+    elif damage == "missing":
+        archive.unlink()
     elif damage == "escaping":
         write_archive(archive, {"data/../../escaped": "x"})
     else:
@@ -216,7 +218,8 @@ def test_peers_are_started_at_the_addresses_that_their_data_names(tmp_path):
 def test_every_node_is_asked_and_peers_that_did_not_crash_have_their_final_data(tmp_path):
     steps = [*WRITES, "start kill on n3", "stop kill"]
     system = subclass(tmp_path, "convergence_s = 0.5")
-    fail(tmp_path, "--nodes 3 --tuning bug=replica --workload eventual-register --preload 300", steps, system)
+    options = "--nodes 3 --tuning bug=replica --workload eventual-register --preload 300 --recovery-timeout 3"
+    fail(tmp_path, options, steps, system)
     assert "n3" in assert_reproduced(tmp_path, system=system)
     assert sorted(path.parent.name for path in tmp_path.glob("report/*/final.tar.gz")) == ["n1", "n2"]
 
@@ -226,7 +229,7 @@ def test_every_node_is_asked_and_peers_that_did_not_crash_have_their_final_data(
     "options",
     sweep(
         [
-            "--workload set",
+            "--workload set --recovery-timeout 3",
             *(f"--workload {name}" for name in ("register", "counter", "queue", "log")),
             *(f"--tuning bug={bug} --recovery-timeout 5" for bug in ("line", "hang", "read-only")),
             "--env sim",
@@ -263,7 +266,7 @@ def test_a_failure_that_is_not_in_the_data_is_not_reproduced(tmp_path):
 def test_a_stale_read_in_a_partition_is_not_reproduced(tmp_path, earlier):
     if not shutil.which("redis-server"):
         pytest.skip("redis-server is not installed")
-    steps = [*earlier, "start partition:one on n3", "wait 2s", "stop partition"]
+    steps = [*earlier, "start partition on n3", "wait 2s", "stop partition"]
     fail(tmp_path, "--nodes 3 --tuning reads=replica", steps, "redis")
     assert export(tmp_path, "--verify", system="redis")["outcome"] != "reproduced"
     assert not leads_with_script(tmp_path)

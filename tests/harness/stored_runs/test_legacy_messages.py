@@ -11,7 +11,8 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.environments.points import Point
-from splitbrain.harness.report.bug.document import README, BugReport
+from splitbrain.harness.report.bug.document import README
+from splitbrain.harness.report.bug.workflow import BugReport
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.logs import CitedLine, find_cited_line
 from splitbrain.harness.stored_runs.row import Row
@@ -50,7 +51,7 @@ def read_row(run):
 
 
 def report_what_happened(run):
-    BugReport(run, TEST, run.parent).write()
+    BugReport(run, TEST, run.parent, print).write(None)
     [line] = [line for line in (run.parent / README).read_text().splitlines() if line.startswith("**Happened:**")]
     return line.removeprefix("**Happened:**").strip()
 

@@ -1,7 +1,6 @@
 """Each built-in `read_command` prints what the adapter's client has stored, in a form that a reproducer understands."""
 
 import json
-import math
 import shutil
 
 import pytest
@@ -30,10 +29,17 @@ PROGRAMS = {
 ADAPTER = """
 import json, pathlib, splitbrain, splitbrain.systems
 
+def is_commit(event):
+    return event["f"] == "txn" and event["value"][0][0] in ("append", "insert")
+
 class Ask(splitbrain.Fault):
     def start(self, node, nodes):
-        outputs = {{key: node.run(self.system.read_command(node, key)).stdout for key in (0, 987654)}}
-        pathlib.Path(__file__).with_name("outputs.json").write_text(json.dumps(outputs))
+        here = pathlib.Path(__file__).parent
+        events = (json.loads(line) for line in (here / "run/history.jsonl").open() if '"ok"' in line)
+        first = next(event for event in events if event["f"] in ("write", "add", "append", "put") or is_commit(event))
+        preloaded = first["value"][0][1] if first["f"] == "txn" else first["key"]
+        outputs = {{key: node.run(self.system.read_command(node, key)).stdout for key in (preloaded, 987654)}}
+        (here / "outputs.json").write_text(json.dumps(outputs))
         return "asked"
 
 class Asked(splitbrain.systems.{base}):
@@ -59,9 +65,11 @@ def test_the_command_prints_a_stored_key_and_nothing_for_another(tmp_path, case)
 
     test = validate_test(read_artefact(tmp_path / "run").definition)
     workload = create_workload(replace(test, system=base.lower()), getattr(splitbrain.systems, base)())
-    operations = split_by_key(workload, History.of_events(read_events(tmp_path / "run/history.jsonl")))[0]
-    call, expectation = choose_question(workload, KeyHistory(0, operations, math.inf, math.inf))
-    stored, absent = json.loads((tmp_path / "outputs.json").read_text()).values()
+    (key, stored), (_, absent) = json.loads((tmp_path / "outputs.json").read_text()).items()
+    events = read_events(tmp_path / "run/history.jsonl")
+    times = [event.time for event in events if event.process == "nemesis"]
+    operations = split_by_key(workload, History.of_events(events))[int(key)]
+    call, expectation = choose_question(workload, KeyHistory(int(key), operations, min(times), max(times)))
     assert expectation.find_problems(expectation.abbreviate(Answer(parse_output(stored, call.form)))) == []
     assert parse_output(absent, call.form) is None
     assert expectation.find_problems(Answer(None)) != []
