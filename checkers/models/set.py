@@ -305,7 +305,8 @@ def _build_lost_anomaly(read: Operation, lost: Sequence[_Presence], count: int) 
     if first.add is None:
         sentence = f", but {format_value(first.element)} was there initially, and nothing removed it{also}"
         return Anomaly((read,), read, add_label(sentence, AnomalyName.LOST_ELEMENT), (first.element,))
-    sentence = f" after {describe_operation(first.add)}, and nothing removed it{also}"
+    add = replace(first.add, result=None) if first.add.echoed else first.add  # or it "added 7 and got 7"
+    sentence = f" after {describe_operation(add)}, and nothing removed it{also}"
     return Anomaly((first.add, read), read, add_label(sentence, AnomalyName.LOST_ELEMENT), (first.element,))
 
 

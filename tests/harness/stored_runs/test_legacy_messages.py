@@ -120,4 +120,4 @@ def test_a_wrong_deciding_check_and_a_damaged_hint_are_ignored(run, deciding_che
     results = fail(run) | {"deciding_check": deciding_check}
     results["checks"]["log-patterns"]["violation"]["hint"] = [1]
     store(run, results)
-    assert report_what_happened(run).endswith("n1/node.log:2: panic")
+    assert report_what_happened(run).endswith("n1: panic")

@@ -27,7 +27,7 @@ PROGRAMS = {
     "Nats": "/usr/sbin/nats-server",
 }
 ADAPTER = """
-import json, pathlib, splitbrain, splitbrain.systems
+import itertools, json, pathlib, splitbrain, splitbrain.systems
 
 def is_commit(event):
     return event["f"] == "txn" and event["value"][0][0] in ("append", "insert")
@@ -36,8 +36,10 @@ class Ask(splitbrain.Fault):
     def start(self, node, nodes):
         here = pathlib.Path(__file__).parent
         events = (json.loads(line) for line in (here / "run/history.jsonl").open() if '"ok"' in line)
-        first = next(event for event in events if event["f"] in ("write", "add", "append", "put") or is_commit(event))
-        preloaded = first["value"][0][1] if first["f"] == "txn" else first["key"]
+        # The few updates before the preload only warm the cluster up.
+        updates = (event for event in events if event["f"] in ("write", "add", "append", "put") or is_commit(event))
+        update = next(itertools.islice(updates, 10, None))
+        preloaded = update["value"][0][1] if update["f"] == "txn" else update["key"]
         outputs = {{key: node.run(self.system.read_command(node, key)).stdout for key in (preloaded, 987654)}}
         (here / "outputs.json").write_text(json.dumps(outputs))
         return "asked"
@@ -59,7 +61,7 @@ def test_the_command_prints_a_stored_key_and_nothing_for_another(tmp_path, case)
         pytest.skip(f"{PROGRAMS[base]} is not installed")
     (tmp_path / "asked.py").write_text(ADAPTER.format(base=base))
     (tmp_path / "steps.toml").write_text('steps = ["wait up to 30s for an update", "start ask on n1", "stop ask"]')
-    options = "--env local --nodes 1 --scenario steps.toml --preload 3 --time-limit 1 --operation-timeout 15"
+    options = "--env local --nodes 1 --scenario steps.toml --preload 20 --time-limit 1 --operation-timeout 15"
     done = run_command(tmp_path, "run", "--system", "asked.py", "--workload", name, *options.split(), "--directory=run")
     assert done.returncode == 0, done.stdout + done.stderr
 
