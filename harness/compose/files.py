@@ -49,11 +49,11 @@ def read_texts(roots: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Yield the path and the content of each text file at or below these paths."""
     for root in sorted(set(roots)):
         for path in list_entries(root):
-            if (text := _read_text(path)) is not None:
+            if (text := read_text(path)) is not None:
                 yield str(path), text
 
 
-def _read_text(path: Path) -> str | None:
+def read_text(path: Path) -> str | None:
     """Return the content of a small text file; None if the path is anything else, or is empty or unreadable."""
     if len(path.parts) > 1 and path.parts[1] in _NOT_FILES:
         return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -14,7 +15,7 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from splitbrain.harness.compose import program
 from splitbrain.harness.compose.expansion import name_image
@@ -55,17 +56,53 @@ async def ensure_images(engine: DockerEngine, say: Callable[[str], None], projec
         tags = {name: plan.add(name) for name, service in services.items() if "build" in service}
         built = await _build_once(engine, say, project, plan.builds)
 
-    # Often one service builds the image that the others only name.
-    by_image = {_normalize(name_image(project.model, name)): tag for name, tag in tags.items()}
+    tags = _share_tags(project, tags)
     images = {}
     for name, service in services.items():
-        if tag := tags.get(name) or by_image.get(_normalize(service["image"])):
+        if tag := tags.get(name):
             images[name] = built[tag]
             continue
         try:
             images[name] = await require_image(engine, say, service["image"])
         except UsageError as error:
             raise UsageError(f"{project}: service {name}: {error}; build it, or correct `image`") from None
+    return images
+
+
+def _share_tags(project: Project, tags: Mapping[str, str]) -> dict[str, str]:
+    """Given the tags of the services that build an image, add those of the services that only name such an image."""
+    by_image = {_normalize(name_image(project.model, name)): tag for name, tag in tags.items()}
+    images = {name: _normalize(name_image(project.model, name)) for name in project.services}
+    shared = {name: by_image[image] for name, image in images.items() if image in by_image}
+    return {**shared, **tags}
+
+
+class LocalImage(NamedTuple):
+    """`details` is the engine's description."""
+
+    tag: str
+    is_built: bool
+    details: Model
+
+
+def find_local_images(project: Project) -> dict[str, LocalImage]:
+    """Return each service's image, without building or pulling it. Raises `UsageError` and `EnvironmentFailure`."""
+    return asyncio.run(DockerEngine().call("look at the images", partial(_inspect_images, project=project)))
+
+
+def _inspect_images(client: DockerClient, project: Project) -> dict[str, LocalImage]:
+    from docker.errors import NotFound
+
+    services = project.services
+    own_tags = {name: _describe_build(service)["image"] for name, service in services.items() if "build" in service}
+    built = _share_tags(project, own_tags)
+    images = {}
+    for name, service in services.items():
+        tag = built.get(name) or service["image"]
+        try:
+            images[name] = LocalImage(tag, name in built, client.images.get(tag).attrs)
+        except NotFound:
+            raise UsageError(f"the engine lacks the image of {name}, which `splitbrain try` builds or pulls") from None
     return images
 
 

@@ -48,7 +48,7 @@ def move_to_network(
     addresses = add_helper_addresses(original, subnet, addresses)
     renamed = map_addresses(original, subnet, addresses)
     model = json.loads(replace_addresses(json.dumps(original), renamed))  # any setting may mention an address
-    aliases = _list_aliases(model)
+    aliases = list_aliases(model)
 
     hosts = {}
     for service, settings in model["services"].items():
@@ -157,7 +157,7 @@ def replace_addresses(text: str, renamed: Mapping[str, str]) -> str:
 # -- names
 
 
-def _list_aliases(model: Model) -> dict[str, list[str]]:
+def list_aliases(model: Model) -> dict[str, list[str]]:
     """Return the names under which each service can be reached in the team's own project."""
     services = model["services"]
     aliases = {name: [name, services[name].get("container_name", f"{model['name']}-{name}-1")] for name in services}

@@ -56,7 +56,7 @@ def _find_restart_policy(service: Model) -> str:
 def guess_jobs(services: Mapping[str, Model], nodes: Collection[str], clients: Collection[str] = ()) -> list[str]:
     """Return the helpers that depend on a node, even through others, and show no sign of being a server."""
     helpers = [name for name in services if name not in nodes and name not in clients]
-    return [name for name in helpers if _needs_node(name, services, nodes) and not _seems_server(services[name])]
+    return [name for name in helpers if needs_node(name, services, nodes) and not _seems_server(services[name])]
 
 
 def _seems_server(service: Model) -> bool:
@@ -67,10 +67,10 @@ def _seems_server(service: Model) -> bool:
     return bool(has_check or has_ports or _find_restart_policy(service))
 
 
-def _needs_node(name: str, services: Mapping[str, Model], nodes: Collection[str]) -> bool:
+def needs_node(name: str, services: Mapping[str, Model], nodes: Collection[str]) -> bool:
     """Return whether the service is a node or depends on one, even through others."""
     needs = services.get(name, {}).get("depends_on", ())
-    return name in nodes or any(_needs_node(other, services, nodes) for other in needs)
+    return name in nodes or any(needs_node(other, services, nodes) for other in needs)
 
 
 class ServiceExited(EnvironmentFailure):
@@ -85,7 +85,7 @@ class Dependencies:
     """What each service waits for. The nodes also wait for the init containers of all nodes, if those need no node."""
 
     def __init__(self, services: Mapping[str, Model], nodes: Collection[str]) -> None:
-        self._needs_node = partial(_needs_node, services=services, nodes=nodes)
+        self._needs_node = partial(needs_node, services=services, nodes=nodes)
         self._needs: dict[str, Model] = {}
         for name, service in services.items():
             needs = service.get("depends_on", {})

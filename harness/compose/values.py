@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from pathlib import Path
@@ -37,7 +38,7 @@ def add_project_values(project: Project, inventory: Inventory) -> None:
     # Compose has merged each `env_file` into `environment`. Its values are those that the Compose files lack.
     written = "\n".join(text for _, text in read_texts(map(str, project.files)))
     variables = dict.fromkeys(variable for service in services.values() for variable in _list_variables(service))
-    inventory.add_variables((name, value) for name, value in variables if value not in written)
+    inventory.add_variables((name, value) for name, value in variables if not _is_written(value, written))
     for name, value in variables:
         inventory.add_setting(name, value)
     for reference in re.finditer(_REFERENCE, written):
@@ -53,6 +54,18 @@ def add_project_values(project: Project, inventory: Inventory) -> None:
     mounted = [path for service in services.values() for path in list_bind_sources(service) if os.path.isfile(path)]
     for path, text in read_texts(mounted):
         inventory.add_file(path, text)
+
+
+def read_variable(project: Project, name: str) -> str:
+    """Return the value that Compose has for a variable."""
+    return os.environ.get(name, _read_dotenv(project).get(name, ""))
+
+
+def _is_written(value: str, text: str) -> bool:
+    """Return whether a Compose file spells the value out, where `$` is doubled and a string may have escapes."""
+    literal = value.replace("$", "$$")
+    spellings = (value, literal, json.dumps(literal)[1:-1], json.dumps(literal, ensure_ascii=False)[1:-1])
+    return any(spelling in text for spelling in spellings)
 
 
 def _list_variables(service: Model) -> list[Variable]:

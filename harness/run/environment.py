@@ -70,12 +70,23 @@ def choose(name: str) -> tuple[str, str]:
     raise AssertionError("the simulator needs nothing")
 
 
+def choose_layers(test: Test, system: System, wants_disk_layer: bool = False) -> frozenset[str]:
+    """Return the layers that the nodes are to run under."""
+    layers = frozenset(test.select_layers(system))
+    return layers | {"disk"} if test.needs_disk_layer or wants_disk_layer else layers
+
+
+def needs_data(test: Test, layers: frozenset[str]) -> bool:
+    """Return whether a fault may change the nodes' data."""
+    return "disk" in layers or bool(test.explore) or any(map(test.needs, _DATA_CAPABILITIES))
+
+
 def create_environment(
     test: Test, system: System, directory: Path, say: Callable[[str], None], wants_disk_layer: bool = False
 ) -> Environment:
     """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there."""
     # Without disk faults, a separate small disk would only risk running full.
-    layers = test.select_layers(system) | ({"disk"} if test.needs_disk_layer or wants_disk_layer else set())
+    layers = choose_layers(test, system, wants_disk_layer)
     disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
     _require_environment(test)
     if test.environment == "docker":
@@ -85,8 +96,7 @@ def create_environment(
 
         create: Callable[..., Environment] = PodEnvironment if system.image else DockerEnvironment
         if test.fixed_nodes:
-            needs_data = "disk" in layers or bool(test.explore) or any(map(test.needs, _DATA_CAPABILITIES))
-            purpose = Purpose(needs_data, wants_disk_layer, partial(_require_faults, test, system))
+            purpose = Purpose(needs_data(test, layers), wants_disk_layer, partial(_require_faults, test, system))
             create = partial(ComposeEnvironment, purpose=purpose)
         return create(
             test.nodes,

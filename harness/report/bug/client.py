@@ -14,12 +14,10 @@ from typing import NamedTuple
 from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.nodes.location import to_argv
 from splitbrain.harness.nodes.timeouts import Timeouts
+from splitbrain.harness.report.bug.launch import SOURCE_SUFFIXES, Draft, Launch
 from splitbrain.harness.report.bug.support.clients import ANY_KEY, Call
-from splitbrain.harness.report.bug.values import Values
 from splitbrain.harness.systems import builtin
-from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import ask_adapter
-from splitbrain.harness.systems.description import NodeDescription
 from splitbrain.harness.systems.program import digest_files
 
 _FOLDER = "adapter"
@@ -28,8 +26,6 @@ _ATTRIBUTES = (
     *(f"{name}_s" for name in Timeouts._fields),
 )
 """What the harness sets on an adapter, and so has to be restored without it."""
-SOURCE_SUFFIXES = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".pl", ".lua", ".php", ".go", ".java", ".clj", ".exs")
-"""Other files in a client's command, such as keys and binaries, are not copied."""
 
 
 class ReportClient(NamedTuple):
@@ -42,16 +38,18 @@ class ReportClient(NamedTuple):
     calls: Sequence[Call]
     commands: Mapping[str, Sequence[Sequence[str]]] = {}
     preparation: Sequence[str] = ()
+    notes: Sequence[str] = ()
 
 
 class ClientWriter:
     """Methods raise OSError, and `UsageError` for an error in the adapter."""
 
-    def __init__(self, system: System, nodes: Sequence[NodeDescription], values: Values, directory: Path) -> None:
-        self._system = system
-        self._nodes = nodes
-        self._values = values
-        self._folder = directory / _FOLDER
+    def __init__(self, draft: Draft, launch: Launch) -> None:
+        self._system = draft.system
+        self._nodes = draft.layout.nodes
+        self._values = draft.values
+        self._folder = draft.directory / _FOLDER
+        self._launch = launch
 
     def write(self, calls: Sequence[Call], program: ClientCommand | None, needs_updates: bool) -> ReportClient:
         """Return the best client for the calls. Unless it `needs_updates`, one that only reads is as good."""
@@ -77,18 +75,21 @@ class ClientWriter:
             command = ask_adapter(self._system, "read_command", node.location, read.register)
             if command is None:
                 return None
-            commands[node.location.name].append([str(read.register), *to_argv(command)])
+            prefix = self._launch.read_prefixes.get(node.location.name, ())
+            commands[node.location.name].append([str(read.register), *prefix, *to_argv(command)])
         return ReportClient({"kind": "command"}, reads, commands)
 
     def _is_own(self, method: str) -> bool:
         return not getattr(self._system, method).__module__.startswith("splitbrain.")
 
-    def _copy_program(self, program: ClientCommand, calls: Sequence[Call]) -> ReportClient | None:
+    def _copy_program(self, program: ClientCommand, calls: Sequence[Call]) -> ReportClient:
+        preparation = [f"mkdir -p {_FOLDER}"]  # the program starts there
         if program.service is not None:
-            return None
-        self._folder.mkdir(exist_ok=True)
+            commands = self._ask_all_with([*self._launch.service_prefix, *program.words])
+            return ReportClient({"kind": "program"}, calls, commands, preparation)
+
         words = []
-        preparation = []
+        notes = []
         for word in program.words:
             path = Path(os.path.abspath(os.path.join(program.directory or "", word)))
             if not os.path.isfile(path):
@@ -98,10 +99,13 @@ class ClientWriter:
                 if os.access(path, os.X_OK):
                     preparation.append(f"chmod +x {self._values.quote(str(self._folder / path.name))}")
                 words.append(f"./{path.name}")
-            else:
+            else:  # it may be a key or a binary
                 words.append(str(path))
-        commands = {node.location.name: [[ANY_KEY, *words]] for node in self._nodes}
-        return ReportClient({"kind": "program"}, calls, commands, preparation)
+                notes.append(f"The client needs `{path.name}`, which is not included. Put its path after `ask_with`.")
+        return ReportClient({"kind": "program"}, calls, self._ask_all_with(words), preparation, notes)
+
+    def _ask_all_with(self, words: Sequence[str]) -> dict[str, list[list[str]]]:
+        return {node.location.name: [[ANY_KEY, *words]] for node in self._nodes}
 
     def _copy_adapter(self, calls: Sequence[Call]) -> ReportClient | None:
         """Copy the adapter, unless it builds on a built-in one, which the reader does not have."""

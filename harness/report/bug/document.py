@@ -14,8 +14,7 @@ from splitbrain.harness.checks.exercised import SIZES
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.crash_recorder import Crash
 from splitbrain.harness.failures.signature import signature_of
-from splitbrain.harness.report.bug.layout import Layout
-from splitbrain.harness.report.bug.reproducer import SCRIPT
+from splitbrain.harness.report.bug.reproducer import SCRIPT, Script
 from splitbrain.harness.report.bug.saved_data import Restart
 from splitbrain.harness.report.bug.values import Values
 from splitbrain.harness.report.bug.verification import Verification
@@ -59,14 +58,13 @@ _NOTATION = (
 
 
 class Reproduction(NamedTuple):
-    """The means to repeat a failure. `commands` are those of the script, which performs the `restart`."""
+    """The means to repeat a failure. The `script` performs the `restart`."""
 
     verification: Verification
     crashes: Sequence[Crash]
     damage: Sequence[str]
     restart: Restart | None = None
-    commands: Sequence[str] = ()
-    layout: Layout | None = None
+    script: Script | None = None
 
 
 class Document:
@@ -239,12 +237,12 @@ class Document:
                 yield self._block(_abridge_operations(crash, [line for line, _ in lines]))
 
     def _describe_reproduction(self) -> Iterator[str]:
-        verification, _, _, restart, commands, layout = self._reproduction
-        if restart is None or layout is None:
+        verification, _, _, restart, script = self._reproduction
+        if restart is None:
             return
         yield "## To reproduce" if verification.outcome == "reproduced" else "## To start the nodes on their data"
         yield "\n".join(f"- {self._text(_describe_data(node, restart))}" for node in self._test.nodes)
-        if not commands:
+        if script is None:
             yield "Unpack each archive with `tar --xattrs -xzf` in place of the node's data, and start the nodes."
             return
 
@@ -253,23 +251,19 @@ class Document:
             "what came, and stops them. It exits with 1 if the failure shows, with 0 if it does not, and with 2 if it "
             "cannot tell. With `KEEP_COPY=1`, it keeps the nodes' data and logs."
         )
-        yield self._describe_requirements(layout)
+        yield self._describe_requirements(script)
         if verification.output:
             yield "It printed:"
             yield self._block(verification.output)
-        yield "These are its commands. `support/cluster.sh` defines the functions."
-        fence = render_code_block(commands)[-1]
-        yield "\n".join([f"{fence}sh", *commands, fence])
+        yield "These are its commands. The shell files in `support` define the functions."
+        fence = render_code_block(script.commands)[-1]
+        yield "\n".join([f"{fence}sh", *script.commands, fence])
 
-    def _describe_requirements(self, layout: Layout) -> str:
-        sentences = ["It needs Linux, Python 3, and the programs in its commands."]
-        if layout.client_address:
-            sentences.append("For the nodes' private network, it needs `ip`, and either user namespaces or root.")
-        if layout.foreign_place:
-            sentences.append(f"The nodes' commands are meant for {layout.foreign_place}.")
+    def _describe_requirements(self, script: Script) -> str:
+        sentences = [self._text(note) for note in script.notes]
         if needed := ", ".join(f"`{name}`" for name in sorted(self._values.needed)):
             sentences.append(f"First export these environment variables: {needed}.")
-        return " ".join(sentences)
+        return "\n".join(f"- {sentence}" for sentence in sentences)
 
     def _list_damage(self) -> Iterator[str]:
         if self._reproduction.damage:

@@ -2,16 +2,18 @@
 
 The data of a cluster usually names its members, so the nodes get the addresses that they had, in a private network.
 That takes Linux namespaces. A lone node can mostly use the loopback address instead, which works anywhere.
+Containers always get the addresses and the directories that they had.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.environments.docker.resources import VOLUME
 from splitbrain.harness.environments.local.network import HARNESS_ADDRESS, list_node_addresses
 from splitbrain.harness.report.bug.saved_data import SavedData
 from splitbrain.harness.run.wrapper import unwrap
@@ -20,22 +22,34 @@ from splitbrain.harness.systems.description import NodeDescription, describe_nod
 
 _NATIVE_ENVIRONMENTS = ("local", "sim")
 """These run the programs of this machine."""
+_SPARE_SUBNET = IPv4Network("10.213.255.0/24")
+"""For containers whose addresses were not recorded."""
 
 
 class Layout(NamedTuple):
     nodes: Sequence[NodeDescription]
     client_address: str | None
-    """The address of the clients in the private network. None if the nodes use loopback addresses."""
+    """The address of the clients in the private network. None for containers, and with loopback addresses."""
     foreign_place: str | None
     """What the adapter's commands are meant for, unless that is this machine."""
+    subnet: IPv4Network | None = None
+    """That of the nodes' containers, if the script starts any."""
 
 
 def choose_layout(test: Test, system: System, saved: SavedData, directory: Path) -> Layout:
     place = _find_foreign_place(test, system)
     recorded = saved.crashes[0].addresses if saved.crashes else {}
-    addresses = _validate_addresses(recorded, test.nodes) or list_node_addresses(len(test.nodes))
+    addresses = _validate_addresses(recorded, test.nodes)
+    if system.image or system.list_fixed_nodes():
+        subnet = _find_subnet(addresses)
+        if subnet is None:
+            subnet = _SPARE_SUBNET
+            addresses = tuple(str(subnet[index]) for index, _ in enumerate(test.nodes, 2))
+        return Layout(describe_nodes(system, test.nodes, VOLUME, addresses), None, place, subnet)
+
+    addresses = addresses or list_node_addresses(len(test.nodes))
     needs_addresses = len(test.nodes) > 1 or saved.mentions(addresses[0])
-    if system.image or not needs_addresses:
+    if not needs_addresses:
         return Layout(describe_nodes(system, test.nodes, directory, "loopback"), None, place)
 
     client_address = HARNESS_ADDRESS
@@ -53,6 +67,15 @@ def _validate_addresses(recorded: Mapping[str, str], nodes: Sequence[str]) -> tu
     if len(set(addresses)) < len(addresses) or any(address.is_loopback for address in addresses):
         return ()
     return tuple(map(str, addresses))
+
+
+def _find_subnet(addresses: Sequence[str]) -> IPv4Network | None:
+    """Return the subnet of the nodes, unless a route to it could hide a public host from the reader's machine."""
+    if not addresses:
+        return None
+    subnet = IPv4Network(f"{addresses[0]}/24", strict=False)
+    has_all = all(IPv4Address(address) in subnet for address in addresses)
+    return subnet if has_all and subnet.is_private and not subnet.is_link_local else None
 
 
 def _find_foreign_place(test: Test, system: System) -> str | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -86,17 +86,25 @@ class Values:
         """Return the node's variables as arguments for `env`."""
         return [f"{self.quote(name)}={self.quote(str(value))}" for name, value in node.read_variables().items()]
 
-    def write_file(self, path: Path, text: str, *, is_source: bool = False) -> list[str]:
+    def add_files(self, texts: Mapping[str, str]) -> None:
+        """From now on, also hide the credentials in the files with these names and texts."""
+        for name, text in texts.items():
+            self._inventory.add_file(name, text)
+        self._create_matchers()
+
+    def write_file(
+        self, path: Path, text: str, *, is_source: bool = False, is_for_container: bool = False
+    ) -> list[str]:
         """Write a file of the report, or else a script that prints it. Return the commands that complete the file.
 
-        `is_source` says that it is a copy of the adapter's code.
+        `is_source` says that it is a copy of the adapter's code. A container inherits no variables of the shell.
         """
         matcher = self._in_commands
         if is_source:
-            self._inventory.add_file(path.name, text)
-            self._create_matchers()
+            self.add_files({path.name: text})
             matcher = self._in_source
-        self._pass_on_variables(text, is_source=is_source)
+        if not is_for_container:
+            self._pass_on_variables(text, is_source=is_source)
 
         name = str(path.relative_to(self._directory))
         if not matcher.find(text) and not matcher.find(name):

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.report.bug.document import Document, Reproduction
+from splitbrain.harness.report.bug.launch import Draft, NoScriptError
 from splitbrain.harness.report.bug.layout import choose_layout
 from splitbrain.harness.report.bug.reproducer import SCRIPT, Reproducer
 from splitbrain.harness.report.bug.saved_data import Restart, SavedData
@@ -50,22 +51,26 @@ class BugReport:
         self._saved = SavedData(run, self._results, test.nodes, directory)
         self._layout = choose_layout(test, self._system, self._saved, directory)
         self._values = Values(self._system, self._layout.nodes, run, self._results, directory)
-        self._reproducer = Reproducer(test, self._system, self._layout, self._values, directory)
+        self._reproducer = Reproducer(Draft(test, self._system, self._layout, self._values, directory))
 
     def write(self, verify_limit_s: float | None) -> Summary:
         """Write the report. With a time limit, first try which crash's data shows the failure."""
         attempts = self._list_attempts()
         chosen = attempts[0] if attempts else None
         obstacle = self._find_obstacle(attempts)
-        if obstacle is None and verify_limit_s is not None:
-            chosen, verification = self._try(attempts, verify_limit_s)
-        else:
-            verification = Verification("not tried", obstacle or f"`{SCRIPT}` has not been run")
+        verification = Verification("not tried", obstacle or f"`{SCRIPT}` has not been run")
+        script = None
+        try:
+            if obstacle is None and verify_limit_s is not None:
+                chosen, verification = self._try(attempts, verify_limit_s)
+            if chosen is not None:
+                script = self._reproducer.write(*chosen)
+        except NoScriptError as error:
+            obstacle = f"there is no script, since {error}"
+            verification = Verification("not tried", obstacle)
 
-        reproduction = Reproduction(verification, self._saved.crashes, self._saved.damage)
-        if chosen is not None:
-            commands = self._reproducer.write(*chosen) if self._reproducer.has_commands() else []
-            reproduction = reproduction._replace(restart=chosen.restart, commands=commands, layout=self._layout)
+        restart = chosen.restart if chosen else None
+        reproduction = Reproduction(verification, self._saved.crashes, self._saved.damage, restart, script)
         self._saved.remove_unused(reproduction.restart)
         Document(self._run, self._test, self._system, self._results, self._values, reproduction).write(self._directory)
 

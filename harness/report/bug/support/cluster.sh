@@ -23,7 +23,11 @@ enter_copy() {
         command -v $program >/dev/null || give_up "$program is not installed"
     done
     REPORT_ISOLATION=
-    [ "$mode" = containers ] || REPORT_ISOLATION=$(find_isolation)
+    if [ "$mode" = containers ]; then
+        prepare_engine
+    else
+        REPORT_ISOLATION=$(find_isolation)
+    fi
     if [ "$mode" = isolated ] && [ -z "$REPORT_ISOLATION" ]; then
         give_up "no private network could be created; install iproute2 and util-linux, and run this as root"
     fi
@@ -33,9 +37,10 @@ enter_copy() {
     export REPORT REPORT_ISOLATION
     group=
     trap leave_copy EXIT
-    trap 'exit 2' HUP INT TERM
+    trap 'exit 2' HUP INT QUIT PIPE TERM
     cp -R . "$REPORT" || give_up "the files could not be copied to $REPORT"
     chmod -R u+w,a+rX "$REPORT" # a node may switch to another user
+    [ "$mode" != containers ] || chmod 700 "$REPORT" # the engine mounts what is inside
     mkdir "$REPORT/.state"
 
     # shellcheck disable=SC2086 # it is a command with options
@@ -58,10 +63,9 @@ find_isolation() {
 
 leave_copy() {
     set +e
+    trap '' HUP INT QUIT PIPE TERM
     [ -z "$group" ] || { kill -s KILL -- "-$group" && wait "$group"; } 2>/dev/null
-    if [ "$mode" = containers ]; then
-        docker ps --all --quiet --filter "label=reproduce=$REPORT" | xargs -r docker rm --force --volumes >/dev/null
-    fi
+    [ "$mode" != containers ] || clean_engine
     if [ -n "${KEEP_COPY:-}" ]; then
         echo "The nodes' data and logs are in $REPORT." >&2
     else
@@ -102,7 +106,7 @@ select_node() {
     mkdir -p "$REPORT/$node/data"
     cd "$REPORT/$node" || exit
     exec >>node.log 2>&1
-    trap 'echo $? >"$state.prepared"' EXIT
+    trap 'echo $? >>"$state.prepared"' EXIT
 }
 
 # run COMMAND...: run a command on the node, and wait for it.
@@ -113,14 +117,19 @@ run() {
 # restore ARCHIVE [PROGRAM...]: replace the node's data with the saved one, except for these programs in it.
 restore() {
     mv data "$state.fresh"
-    tar --xattrs --xattrs-include='user.*' --no-same-owner --same-permissions -xzf "$1" data
+    unpack "$1" data
     shift
-    find data -type f -perm /111 -exec chmod a-x {} +
     for program; do
         rm -rf "data/$program"
         (cd "$state.fresh" && cp -a --parents -- "$program" "$REPORT/$node/data")
     done
     chown -Rh --reference="$state.fresh" data
+}
+
+# unpack ARCHIVE DIRECTORY: unpack this directory of the saved data, in which no file may be executable.
+unpack() {
+    tar --xattrs --xattrs-include='user.*' --no-same-owner --same-permissions -xzf "$1" "$2"
+    find "$2" -type f -perm /111 -exec chmod a-x {} +
 }
 
 # start COMMAND...: start a process of the node, and note its status if it exits.

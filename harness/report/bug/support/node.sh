@@ -2,6 +2,7 @@
 # shellcheck shell=sh
 set -eu
 state=$REPORT/.state/$1
+[ ! -e "$state.container" ] || exec sh "$REPORT/support/exec.sh" "$@"
 cd "$REPORT/$1"
 shift
 
