@@ -50,8 +50,10 @@ class Own(RestartedStore):
         return dict(server=self.command(node, nodes)[2:], idle=["-c", "import time; time.sleep(999)"])
 
     def read_command(self, node, key):
+        if self.tuning["bug"] != "tail":
+            return None
         lines = f"map(json.loads, open('{{node.data}}/log'))"
-        return ["python3", "-c", f"import json; print(dict({{lines}}).get({{key}}))"] if self.tuning["bug"] == "tail" else None
+        return ["python3", "-c", f"import json; print(dict({{lines}}).get({{key}}))"]
 """
 COMPOSE_ADAPTER = """
 from splitbrain import ComposeSystem
@@ -122,6 +124,12 @@ def finish(script, status):
     return output
 
 
+def write_files(directory, files):
+    for name, text in files.items():
+        (directory / name).parent.mkdir(exist_ok=True)
+        (directory / name).write_text(text)
+
+
 def describe_node(image, bug, port=7000):
     command = ["/server.py", bug, "n1", "0.0.0.0", str(port), "none"]
     return {"image": image, "command": command, "volumes": [f"./{SERVER.name}:/server.py:ro"]}
@@ -185,6 +193,27 @@ def test_replicas_of_a_built_image_are_asked_through_the_adapter(tmp_path, image
     assert not (export(tmp_path, system, "without-image") / "reproduce.sh").exists()
 
 
+@pytest.mark.rotated
+def test_a_project_that_is_mounted_as_a_whole_ships_neither_data_nor_runs(tmp_path):
+    files = {"conf/node.conf": "10.99.7.5", "data/precious": "private", ".netrc": "private", "pin": "zq8Lw3vNc7Rt"}
+    write_files(tmp_path, files)
+    command = f"exec python3 {SERVER.name} tail n1 $$(cat conf/node.conf) 7000 none"
+    node = {"image": find_shell_image(), "command": ["sh", "-c", command], "working_dir": "/app", "volumes": [".:/app"]}
+    node |= {"networks": {"default": {"ipv4_address": "10.99.7.5"}}, "secrets": ["pin"], "hostname": "first"}
+    sidecar = {"image": node["image"], "command": ["sleep", "1d"], "network_mode": "service:kv", "volumes_from": ["kv"]}
+    client = {"service": "sidecar", "command": ["python3", "/app/client.py"]}
+    section = {"nodes": ["kv"], "port": 7000, "data": ["/app/data"], "client": client}
+    networks = {"default": {"ipam": {"config": [{"subnet": "10.99.7.0/24"}]}}}
+    services = {"kv": node, "sidecar": sidecar}
+    write_project(tmp_path, services, section, networks=networks, secrets={"pin": {"file": "pin"}})
+    fail(tmp_path, COMPOSE, "--workload register")
+
+    report = export(tmp_path, COMPOSE)
+    assert not {path.name for path in report.rglob("*")} & {"precious", ".netrc", "pin", "results.json"}
+    finish(start(report, PIN="another"), 1)
+    assert os.listdir(tmp_path / "data") == ["precious"]
+
+
 @pytest.fixture(scope="module")
 def team(tmp_path_factory, image):
     """A failed run of a project with secrets, helpers, a client in a service, and data on this machine."""
@@ -196,9 +225,7 @@ def team(tmp_path_factory, image):
         "conf/start.sh": '#!/bin/sh -e\nprintenv DB_PASSWORD PRICE\ncat /run/secrets/api /made/file\nexec python3 "$@"',
         "data/precious": "the team's own",
     }
-    for name, text in files.items():
-        (directory / name).parent.mkdir(exist_ok=True)
-        (directory / name).write_text(text)
+    write_files(directory, files)
     (directory / "conf/start.sh").chmod(0o755)
 
     node = describe_node(image, "tail")
@@ -246,6 +273,17 @@ def test_secrets_and_keys_stay_out_and_are_asked_for(team):
         assert private not in text
     assert "conf/tls.key" in (report / "README.md").read_text().partition("```sh")[0]
     assert "conf/tls.key" in finish(start(report, **SECRETS), 2)
+
+
+@pytest.mark.rotated
+@pytest.mark.parametrize("helper", ["maker", "cache"])
+def test_a_helper_that_fails_is_no_reproduction(team, tmp_path, helper):
+    directory = Path(shutil.copytree(team, tmp_path / "team", symlinks=True))
+    model = json.loads((directory / "compose.yml").read_text())
+    model["services"][helper]["command"] = ["false"]
+    model["services"]["kv"]["depends_on"]["cache"]["condition"] = "service_started"
+    (directory / "compose.yml").write_text(json.dumps(model))
+    assert helper in finish(start(export_with_key(directory, "broken"), **SECRETS), 2)
 
 
 def test_a_signal_while_compose_creates_containers_leaves_nothing(team):

@@ -37,7 +37,8 @@ enter_copy() {
     export REPORT REPORT_ISOLATION
     group=
     trap leave_copy EXIT
-    trap 'exit 2' HUP INT QUIT PIPE TERM
+    # A signal may come just as the trap above begins, and `exit` would not run that again.
+    trap 'leave_copy; exit 2' HUP INT QUIT PIPE TERM
     cp -R . "$REPORT" || give_up "the files could not be copied to $REPORT"
     chmod -R u+w,a+rX "$REPORT" # a node may switch to another user
     [ "$mode" != containers ] || chmod 700 "$REPORT" # the engine mounts what is inside
@@ -63,7 +64,7 @@ find_isolation() {
 
 leave_copy() {
     set +e
-    trap '' HUP INT QUIT PIPE TERM
+    trap '' HUP INT QUIT PIPE TERM EXIT
     [ -z "$group" ] || { kill -s KILL -- "-$group" && wait "$group"; } 2>/dev/null
     [ "$mode" != containers ] || clean_engine
     if [ -n "${KEEP_COPY:-}" ]; then
