@@ -15,7 +15,6 @@ from msgspec import UNSET
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.models.properties import is_property_model
-from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.wanted import select_violation
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
 from splitbrain.harness.commands.console.output import Terminal
@@ -41,7 +40,7 @@ from splitbrain.harness.run.wrapper import unwrap
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import require_file
-from splitbrain.harness.shrink.original import find_run
+from splitbrain.harness.shrink.original import find_run, read_failure
 from splitbrain.harness.shrink.real_nodes.clusters import MIN_TIME_LIMIT_S
 from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.store import HISTORY
@@ -72,6 +71,9 @@ def export_command(
     ] = False,
     time_limit: Annotated[
         float | None, Flag(metavar="SECONDS", help=f"How long --verify may take (default: {_VERIFY_LIMIT_S:g}).")
+    ] = None,
+    signature: Annotated[
+        str | None, Flag(help="With --bug-report: report the failure whose signature contains this text.")
     ] = None,
     json: Annotated[bool, Flag("--json", help="With --bug-report: print the outcome as one JSON object.")] = False,
     live: Annotated[
@@ -104,11 +106,11 @@ def export_command(
         terminal = Terminal(json)
         test = _confirm_reported_test(path, choose_system(system, compose), workload, settings["client"], terminal)
         run = path if path.is_dir() else path.parent
-        summary = _write_bug_report(run, test, bug_report, verify_limit_s, terminal)
+        summary = _write_bug_report(run, test, signature, bug_report, verify_limit_s, terminal)
         _print_summary(summary, bug_report, verify, terminal)
         return
-    if verify or json:
-        raise UsageError("--verify and --json: only with --bug-report DIR; leave them out")
+    if verify or json or signature is not None:
+        raise UsageError("--verify, --signature and --json: only with --bug-report DIR; leave them out")
     assert pytest is not None
     artefact = read_artefact(path)
     _export_test(artefact, path, pytest, choose_system(system, compose), workload, live, hosts, settings)
@@ -174,13 +176,18 @@ def _confirm_reported_test(
 
 
 def _write_bug_report(
-    run: Path, test: Test, directory: Path, verify_limit_s: float | None, terminal: Terminal
+    run: Path, test: Test, text: str | None, directory: Path, verify_limit_s: float | None, terminal: Terminal
 ) -> Summary:
     """Write the report to a directory that is new or empty, or else leave that as it was. Raises `UsageError`."""
     from splitbrain.harness.report.bug.workflow import BugReport
 
-    if not any(check.verdict is Verdict.INVALID for check in load_results(run).checks.values()):
+    failures = load_results(run).signatures
+    if not failures:
         raise UsageError(f"{run}: no check has failed, so there is no bug to report")
+    signature = None if text is None else read_failure(run, text=text).target.signature
+    if signature is None and len(failures) > 1:
+        choices = "; ".join(short(str(failure)) for failure in failures)
+        terminal.say(f"the run has several failures, of which --signature chooses one: {choices}")
     try:
         directory.parent.mkdir(parents=True, exist_ok=True)
         if os.path.lexists(directory) and any(directory.iterdir()):
@@ -188,7 +195,7 @@ def _write_bug_report(
         with TemporaryDirectory(prefix=".bug-report-", dir=directory.parent) as scratch:
             draft = Path(scratch, "report").resolve()
             draft.mkdir()
-            summary = BugReport(run, test, draft, terminal.say).write(verify_limit_s)
+            summary = BugReport(run, test, draft, terminal.say, signature).write(verify_limit_s)
             directory.mkdir(exist_ok=True)
             for entry in draft.iterdir():
                 shutil.move(entry, directory)

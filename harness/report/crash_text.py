@@ -42,7 +42,7 @@ def describe_limits(crash: Crash) -> list[str]:
     if crash.operations is None:
         notes.append("Its file operations were not recorded: that takes a test with disk faults on real processes.")
     if crash.earlier_operations:
-        notes.append(f"Earlier file operations that were not kept: {crash.earlier_operations:,}.")
+        notes.append(f"Earlier file operations that are not listed: {crash.earlier_operations:,}.")
     if crash.left_out:
         notes.append(f"Other crashes of this node that were not kept: {crash.left_out:,}.")
     return notes

@@ -74,7 +74,7 @@ def _list_violation_periods(results: Results) -> list[tuple[float, float]]:
     # The timeline reads results only in their stored form.
     fields = {name: getattr(results, name) for name in ("verdict", "reason", "checks", "origin")}
     saved = msgspec.json.decode(msgspec.json.encode(fields), type=SavedResults)
-    return [find_violation_period(saved, name) for name in results.failed_checks]
+    return [find_violation_period(saved.with_failure_first(each), each.checker) for each in saved.signatures]
 
 
 def remove_unless_failed(run: Path, verdict: Verdict) -> None:

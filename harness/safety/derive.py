@@ -44,6 +44,10 @@ _CREDENTIALS = (
     rf"""(?<![\w-])--?[\w.-]*{CREDENTIAL_KEY} +(?P<value>[^\s"'-][^\s"']*)""",  # --password VALUE
     rf"""^[ \t]*[\w.-]*{CREDENTIAL_KEY}(?: *[=:] +|[ \t]+)(?P<value>[^\s"']\S*)(?=\s*$| +#)""",  # password: VALUE
     rf"{CREDENTIAL_KEY}>(?P<value>[^<\n]+)</",  # <password>VALUE</password>
+    rf"{CREDENTIAL_KEY}</name>\s*<value>(?P<value>[^<\n]+)</",  # <name>db.password</name><value>VALUE</value>
+    rf"{CREDENTIAL_KEY}: *[|>][+-]?\r?\n +(?P<value>\S+)",  # `secret: |`, and VALUE in the next line
+    r"\b(?:set)?user \S+ (?:on|off|reset) (?:\S+ ){0,8}?>(?P<value>[^\s\"'>/&][^\s\"']*)",  # user app on >VALUE
+    rf"""auth ?=? ?\([^,()\n]{{1,80}}, *{_QUOTED}\)""",  # auth=("app", "VALUE")
 )
 
 

@@ -16,6 +16,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.location import NodeLocation, to_argv
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import System, format_error_location
+from splitbrain.harness.systems.run_state import get_run_state
 
 Commands = Mapping[str, list[str]]
 """The command of each role of a node. A node without roles has one command, under `NO_ROLE`."""
@@ -29,12 +30,15 @@ _OUTSIDE_PATH = r"(?<![\w./:])(?:\.\./?)*/\w[\w./-]*"
 def ask_adapter(system: System, method: str, node: NodeLocation, argument: object) -> Any:  # noqa: ANN401
     """Call a method such as `command` for a node, usually with all nodes. Converts its exceptions to `UsageError`."""
     try:
-        return getattr(system, method)(node, argument)
+        answer = getattr(system, method)(node, argument)
     except UsageError:
         raise
     except Exception as error:
         description = f"{type(error).__name__}: {short(str(error))}{format_error_location(error, type(system))}"
         raise UsageError(f"--system {system.name}: `{method}` raised {description}") from error
+    if method == "variables" and isinstance(answer, Mapping):
+        get_run_state(system).variables.update((str(name), str(value)) for name, value in answer.items())
+    return answer
 
 
 def _read_command(system: System, node: NodeLocation, nodes: Sequence[NodeLocation]) -> list[str]:

@@ -24,6 +24,8 @@ class RunState:
     """The event loops of the adapter's Python clients, once it has had any."""
     late_member_calls: list[Future[Any]] = field(default_factory=list)
     """The calls of `add_member` and `remove_member` that have timed out, and may still be running."""
+    variables: set[tuple[str, str]] = field(default_factory=set)
+    """All that the method `variables` has returned. It may draw a new password each time."""
 
 
 class HasRunState(Protocol):

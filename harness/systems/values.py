@@ -16,6 +16,7 @@ from splitbrain.harness.safety.inventory import Inventory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.commands import ask_adapter
 from splitbrain.harness.systems.description import NodeDescription, list_variables
+from splitbrain.harness.systems.run_state import get_run_state
 
 
 @runtime_checkable
@@ -45,7 +46,8 @@ def gather_run_values(system: System, names: Sequence[str], run: Path) -> Invent
     """
     inventory = _gather_outer_values(system, names)
     places = [str(run / name) for name in names]
-    for name, value in list_variables(system, names, run):
+    given = sorted(get_run_state(system).variables)
+    for name, value in given or list_variables(system, names, run):  # a simulator asks in another process
         _add_variable(inventory, name, value, places)
     return inventory
 

@@ -51,6 +51,10 @@ _VERIFICATIONS = {
     "not tried": "**Not verified.** A reproduction was not tried:",
 }
 _TITLES = {"linearizable": "Counterexample", "exits": "Exits of nodes"}
+_VARIABLES = (
+    "They stand for secrets in the commands and in `templates/`. A made-up value works, unless the saved data depends "
+    "on the original."
+)
 _NOTATION = (
     "Each operation has the times of its call and its return, and then `client: name [key] argument -> result "
     "@version`. The one marked `>` contradicts the others."
@@ -191,7 +195,7 @@ class Document:
         omissions = self._results.omissions
         if omissions is not None and SIZES not in omissions:
             yield "The values are strings of many sizes. Below, 17003 stands for the one that begins with `v17003x`."
-        yield f"Clients work throughout.{legend} `{_TIMELINE}` has all events and log lines."
+        yield f"Clients, also called processes, work throughout.{legend} `{_TIMELINE}` has all events and log lines."
         yield self._block(map(str, steps))
 
         times_s = {step.time_s for step in steps}
@@ -228,7 +232,8 @@ class Document:
         if not crashes:
             return
         yield "## The disk at the crash"
-        yield "A *durable* operation is in the saved data. A kill spares the page cache; a power failure does not."
+        if any(crash.operations for crash in crashes):
+            yield "A *durable* operation is in the saved data. A kill spares the page cache; a power failure does not."
         first, *later = crashes
         for crash in (first, *later[-_LAST_CRASHES:]):
             yield self._text(" ".join([f"{describe_crash(crash, self._results)}.", *describe_limits(crash)]))
@@ -249,7 +254,8 @@ class Document:
         yield (
             f"`sh {SCRIPT}` starts the nodes on a temporary copy of that data, asks each, prints what was expected and "
             "what came, and stops them. It exits with 1 if the failure shows, with 0 if it does not, and with 2 if it "
-            "cannot tell. With `KEEP_COPY=1`, it keeps the nodes' data and logs."
+            "cannot tell. With `KEEP_COPY=1`, it keeps the nodes' data and logs. It does not repeat the crash, so it "
+            "can confirm a fix of the recovery, but not a fix of what is written before a crash."
         )
         yield self._describe_requirements(script)
         if verification.output:
@@ -263,6 +269,7 @@ class Document:
         sentences = [self._text(note) for note in script.notes]
         if needed := ", ".join(f"`{name}`" for name in sorted(self._values.needed)):
             sentences.append(f"First export these environment variables: {needed}.")
+            sentences.append(_VARIABLES)
         return "\n".join(f"- {sentence}" for sentence in sentences)
 
     def _list_damage(self) -> Iterator[str]:

@@ -19,6 +19,7 @@ from splitbrain.harness.systems.description import NodeDescription
 from splitbrain.harness.systems.support import declares
 
 SOURCE_SUFFIXES = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".pl", ".lua", ".php", ".go", ".java", ".clj", ".exs")
+_SYSTEM_DIRECTORIES = ("/bin/", "/sbin/", "/usr/")
 _PROGRAM_SUFFIXES = (*SOURCE_SUFFIXES, ".jar", ".so")
 
 
@@ -74,15 +75,39 @@ def launch_processes(draft: Draft, restart: Restart) -> Launch:
     if layout.foreign_place:
         notes.append(f"The nodes' commands are meant for {layout.foreign_place}.")
 
+    notes += _list_outside_needs(draft)
+    aliases = []
+    if layout.old_root is not None:
+        aliases.append(draft.quote(["stand_in_for", str(layout.old_root)]))
+        notes.append(
+            "The data names the directory that follows `stand_in_for`. If a node needs that, create it as an empty "
+            "directory, and the script shows its copy there."
+        )
+
     guard = _format_guard(layout)
     locations = [node.location for node in layout.nodes]
     if layout.client_address is None:
         checks = [f"require_free {location.address} {location.port}" for location in locations]
-        return Launch([*guard, "enter_copy"], checks, nodes, notes)
+        return Launch([*guard, "enter_copy"], [*aliases, *checks], nodes, notes)
     notes.append("For the nodes' private network, it needs `ip`, and either user namespaces or root.")
     hosts = [f"{location.name}={location.address}" for location in locations]
     connect = shlex.join(["connect", layout.client_address, *hosts])
-    return Launch([*guard, "enter_copy isolated"], [connect], nodes, notes)
+    return Launch([*guard, "enter_copy isolated"], [*aliases, connect], nodes, notes)
+
+
+def _list_outside_needs(draft: Draft) -> list[str]:
+    """Return a sentence for each program of the nodes that the reader's machine is unlikely to have."""
+    commands = [command for node in draft.layout.nodes for command in read_commands(node, None)]
+    notes = []
+    for word in dict.fromkeys(word for command in commands for word in command):
+        is_elsewhere = os.path.isabs(word) and not word.startswith((*_SYSTEM_DIRECTORIES, str(draft.directory)))
+        if is_elsewhere and os.path.isfile(word):
+            notes.append(f"`{os.path.basename(word)}` is not included. Change its path in the script to that of yours.")
+    for command in commands:
+        match command:
+            case ["python3", "-m", module, *_]:
+                notes.append(f"`python3` must be able to import `{module}`.")
+    return list(dict.fromkeys(notes))
 
 
 def _format_guard(layout: Layout) -> list[str]:

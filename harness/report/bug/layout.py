@@ -34,9 +34,11 @@ class Layout(NamedTuple):
     """What the adapter's commands are meant for, unless that is this machine."""
     subnet: IPv4Network | None = None
     """That of the nodes' containers, if the script starts any."""
+    old_root: Path | None = None
+    """The directory of the run, if the saved data names paths in it."""
 
 
-def choose_layout(test: Test, system: System, saved: SavedData, directory: Path) -> Layout:
+def choose_layout(test: Test, system: System, saved: SavedData, run: Path, directory: Path) -> Layout:
     place = _find_foreign_place(test, system)
     recorded = saved.crashes[0].addresses if saved.crashes else {}
     addresses = _validate_addresses(recorded, test.nodes)
@@ -49,13 +51,15 @@ def choose_layout(test: Test, system: System, saved: SavedData, directory: Path)
 
     addresses = addresses or list_node_addresses(len(test.nodes))
     needs_addresses = len(test.nodes) > 1 or saved.mentions(addresses[0])
+    old_root = run.resolve() if saved.mentions(f"{run.resolve()}/") else None
     if not needs_addresses:
-        return Layout(describe_nodes(system, test.nodes, directory, "loopback"), None, place)
+        return Layout(describe_nodes(system, test.nodes, directory, "loopback"), None, place, old_root=old_root)
 
     client_address = HARNESS_ADDRESS
     while str(client_address) in addresses:
         client_address += 1
-    return Layout(describe_nodes(system, test.nodes, directory, addresses), str(client_address), place)
+    nodes = describe_nodes(system, test.nodes, directory, addresses)
+    return Layout(nodes, str(client_address), place, old_root=old_root)
 
 
 def _validate_addresses(recorded: Mapping[str, str], nodes: Sequence[str]) -> tuple[str, ...]:

@@ -65,6 +65,8 @@ class Reproducer:
             symptom = symptom._replace(doubt=symptom.doubt or launch.doubt)
         writer = ClientWriter(self._draft, launch)
         client = writer.write(symptom.calls, self._test.client_command, needs_updates=bool(symptom.silent))
+        if client.settings["kind"] == "command":
+            symptom = symptom._replace(error=None)  # it does not use the words of the test's client
         if symptom.silent and client.calls != symptom.calls:
             symptom = symptom._replace(doubt=symptom.doubt or "this script cannot try an update")
 

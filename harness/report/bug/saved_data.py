@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import math
 import shutil
+import tarfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -40,6 +41,8 @@ class Restart(NamedTuple):
     data: Mapping[str, NodeData]
     is_simultaneous: bool
     """Whether one fault has crashed all nodes."""
+    is_blank: bool
+    """Whether no node has a file, and none is known to have had one."""
 
     @property
     def latest_s(self) -> float:
@@ -101,7 +104,9 @@ class SavedData:
             elif final := self._find_final_data(node):
                 data[node] = final
         companions = [crash for crash in next_crashes.values() if self._share_cause(first, crash)]
-        return Restart(first, data, is_simultaneous=len(companions) == len(self._nodes) - 1)
+        is_simultaneous = len(companions) == len(self._nodes) - 1
+        has_files = any(_has_files(self._directory / each.archive) for each in data.values())
+        return Restart(first, data, is_simultaneous, is_blank=not has_files and not first.operations)
 
     def _find_final_data(self, node: str) -> NodeData | None:
         if node not in self._final:
@@ -152,6 +157,11 @@ def _compress_directory(source: Path, archive: Path) -> None:
             shutil.copyfileobj(tar, compressed)
     finally:
         plain.unlink()
+
+
+def _has_files(archive: Path) -> bool:
+    with tarfile.open(archive) as members:
+        return any(member.isfile() for member in members)
 
 
 def _contains(archive: Path, wanted: bytes) -> bool:

@@ -68,9 +68,11 @@ class ShellWords:
 
     def format_preamble(self) -> list[str]:
         checks = []
-        for name in sorted(self.needed):
-            message = f"export {name} first: the report leaves out its value"
-            checks.append(f'[ -n "${{{name}+set}}" ] || {{ echo "{message}" >&2; exit 2; }}')
+        if self.needed:
+            names = sorted(self.needed)
+            are_set = " && ".join(f'[ -n "${{{name}+set}}" ]' for name in names)
+            message = f"first export the values that the report leaves out: {' '.join(names)}"
+            checks.append(f'{are_set} || {{ echo "{message}" >&2; exit 2; }}')
         return [*checks, *self._definitions.values()]
 
     def _quote_in_one_line(self, text: str) -> str:

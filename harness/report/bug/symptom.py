@@ -35,6 +35,7 @@ from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.logs import find_cited_line
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, read_events
 from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.support import list_own_attributes
 from splitbrain.harness.timeline.violation import Violation, find_violation
 from splitbrain.harness.workloads.auditable import Auditable
 from splitbrain.harness.workloads.base import HasStreamReads
@@ -88,6 +89,8 @@ class Symptoms:
         empty = [node for node in self._nodes if node not in restart.data]
         if empty and symptom.doubt is None:
             return symptom._replace(doubt=f"no data of {', '.join(empty)} was saved")
+        if restart.is_blank and symptom.expectation is not None:
+            return symptom._replace(doubt="the saved data has no file: the nodes keep theirs in memory or elsewhere")
         return symptom
 
     def _give_up(self, doubt: str) -> Symptom:
@@ -101,8 +104,7 @@ class Symptoms:
             return None
         line = None
         if row.cause and row.signal not in _SPECIFIC_SIGNALS:
-            # A cause may join two lines with dots, or be cut off in the middle of a word.
-            line = re.sub(r"\S*\.\.\.$", "", row.cause.partition(" ... ")[0])
+            line = _drop_cut_word(row.cause.partition(" ... ")[0])  # a cause may join two lines with dots
         return self._watch_under_traffic()._replace(exit_status=row.status, line=line)
 
     def _find_exit(self) -> ExitRow | None:
@@ -143,7 +145,10 @@ class Symptoms:
         summary = (violation.problem or "").partition(";")[0]
         named = [node for node in self._nodes if node in re.findall(r"[\w.-]+", summary)]
         if "no answer from" in violation.rule:
-            return self._default._replace(silent=named or self._nodes)
+            symptom = self._default._replace(silent=named or self._nodes)
+            if "form" in list_own_attributes(type(self._system)):
+                return symptom._replace(doubt="a node may be waiting for what the test did to form the cluster")
+            return symptom
 
         calls = self._choose_reads(violation.unserved)
         failed = self._find_last_failure()
@@ -153,7 +158,11 @@ class Symptoms:
             return self._give_up("this script cannot perform the operations that failed")
         # Only an audit, which has a time, names the nodes that do not serve. Other problems name leaders, for example.
         silent = named if named and violation.time_ns is not None else self._nodes
-        return self._default._replace(calls=calls, silent=silent)
+        error = None
+        if failed is not None and failed.error:
+            # The history has `OSError: disk full` for the message `disk full`.
+            error = re.sub(r"^\w+: (?=.)", "", _drop_cut_word(failed.error))
+        return self._default._replace(calls=calls, silent=silent, error=error)
 
     def _find_last_failure(self) -> Event | None:
         return next((event for event in reversed(self._events) if event.type in ("fail", "info")), None)
@@ -242,7 +251,7 @@ class Symptoms:
         has_no_reads = bool(later and self._violation.window) and not answers and not self._workload.has_transactions
         if problems or has_no_reads or symptom.must_agree:
             return symptom._replace(problems=problems)
-        return symptom._replace(doubt="the wrong answer of the test does not follow from the data of this crash")
+        return symptom._replace(doubt="the failure in the test was not about data from before this crash")
 
     def _repeat_last(self, history: KeyHistory, later: Sequence[Operation]) -> Question | None:
         """For a workload without a rule, find an operation whose result would be wrong right after the restart."""
@@ -275,3 +284,8 @@ class Symptoms:
         except Exception:  # noqa: BLE001 - a custom check may need the whole history
             return False
         return result.verdict is Verdict.INVALID
+
+
+def _drop_cut_word(text: str) -> str:
+    """Return a text such as `cannot open the datab...` without its last word."""
+    return re.sub(r"\S*\.\.\.$", "", text)

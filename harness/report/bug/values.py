@@ -146,7 +146,7 @@ class Values:
             search.search_directory(self._directory)
 
         leaks = {}
-        absent = {value.variable.name for value in values}
+        absent = {value.variable.name for value in values if value.secrecy is not Secrecy.PERSONAL}
         for place, found in search.found.items():
             absent -= {value.variable.name for value in found}
             secrets = {value.variable.name for value in found if value.secrecy is not Secrecy.PERSONAL}

@@ -7,7 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.bug.document import Document, Reproduction
 from splitbrain.harness.report.bug.launch import Draft, NoScriptError
 from splitbrain.harness.report.bug.layout import choose_layout
@@ -36,20 +39,23 @@ class _Attempt(NamedTuple):
 
 
 class BugReport:
-    """The report on the failure that decided a run's verdict. The caller must have confirmed the code of `test`.
+    """The report on a run's failure with that signature, by default the one that decided its verdict.
 
-    It fills `directory`, which must exist. Raises OSError, and `UsageError` for an error in the adapter.
+    The caller must have confirmed the code of `test`, and created `directory`.
+    Raises OSError, and `UsageError` for an error in the adapter.
     """
 
-    def __init__(self, run: Path, test: Test, directory: Path, say: Say) -> None:
+    def __init__(self, run: Path, test: Test, directory: Path, say: Say, signature: Signature | None = None) -> None:
         self._run = run
         self._test = test
         self._directory = directory
         self._say = say
         self._results = load_results(run)
+        if signature is not None:
+            self._results = replace(self._results.with_failure_first(signature), deciding_check=signature.checker)
         self._system = test.new_system()
         self._saved = SavedData(run, self._results, test.nodes, directory)
-        self._layout = choose_layout(test, self._system, self._saved, directory)
+        self._layout = choose_layout(test, self._system, self._saved, run, directory)
         self._values = Values(self._system, self._layout.nodes, run, self._results, directory)
         self._reproducer = Reproducer(Draft(test, self._system, self._layout, self._values, directory))
 

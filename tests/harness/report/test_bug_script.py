@@ -270,3 +270,37 @@ def test_a_stale_read_in_a_partition_is_not_reproduced(tmp_path, earlier):
     fail(tmp_path, "--nodes 3 --tuning reads=replica", steps, "redis")
     assert export(tmp_path, "--verify", system="redis")["outcome"] != "reproduced"
     assert not leads_with_script(tmp_path)
+
+
+@pytest.mark.slow
+def test_null_from_data_without_any_file_is_no_reproduction(tmp_path):
+    command = "['sh', '-c', 'rm -f data/log; exec \"$@\"', 'sh', *super().command(node, nodes)]"
+    system = subclass(tmp_path, f"def command(self, node, nodes): return {command}")
+    fail(tmp_path, "", system=system)
+    write_archive(tmp_path / "run/n1/crash-1.tar.gz", {})
+    assert export(tmp_path, "--verify", system=system)["outcome"] == "not reproduced"
+
+
+@pytest.mark.slow
+def test_a_path_of_the_run_in_the_data_leads_to_the_copy(copy):
+    lock = copy / "run/n1/data/lock"
+    write_archive(copy / "run/n1/crash-1.tar.gz", {"data/members": "[]", "data/path": str(lock)})
+    command = "['sh', '-ec', 'touch \"$(cat data/path)\"; rm data/lock; \"$@\"', 'sh', *super().command(node, nodes)]"
+    assert_reproduced(copy, system=subclass(copy, f"def command(self, node, nodes): return {command}"))
+    assert follow(copy / "report").returncode == 1
+    assert not lock.exists()
+
+
+@pytest.mark.slow
+def test_each_failure_of_a_run_can_be_reported_without_a_password_that_was_drawn(tmp_path):
+    methods = [
+        "def variables(self, node, nodes): return {'DB_PASSWORD': 'drawn' + __import__('os').urandom(8).hex()}",
+        "def setup_commands(self, node, nodes):",
+        "    return [*super().setup_commands(node, nodes), 'echo FATAL no login with $DB_PASSWORD']",
+    ]
+    system = subclass(tmp_path, "\n    ".join(methods))
+    fail(tmp_path, "--tuning bug=exit --recovery-timeout 5", system=system)
+    for signature, wanted in (("recovery", "stale lock"), ("FATAL", "no login")):
+        assert wanted in assert_reproduced(tmp_path, "--signature", signature, system=system)
+        assert "with drawn" not in (tmp_path / "report/timeline.txt").read_text()
+        shutil.rmtree(tmp_path / "report")

@@ -99,6 +99,10 @@ def test_remains_of_values_are_hidden_but_coincidences_are_not(line, expected):
         *("Server=db;Pwd=X;User Id=a", "-v --password X -q", "-server -Dkv.ssl.keyStorePassword=X", "--user app:X"),
         *("port 1\nrequirepass X\n", "db:\n  password: X # mine", '{"apiKey": "X"}', "<password>X</password>"),
         *("CREATE USER a IDENTIFIED BY 'X';", "Authorization: Bearer X", "mysql -uroot -pX", "redis-cli -a X ping"),
+        "<name>db.password</name><value>X</value>",
+        "secret: |\n  X\n",
+        "user app on >X ~* +@all",
+        "get(url, auth=('app', 'X'))",
     ],
 )
 def test_a_credential_is_found_in_each_source(template):

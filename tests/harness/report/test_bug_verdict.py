@@ -19,7 +19,7 @@ SILENCE = BASE._replace(silent=["n2"])
 HEALTHY = {"values": [5, 7]}
 
 
-def observe(name, values=(), exits="", log="", prepared="0", cannot_ask=False):
+def observe(name, values=(), exits="", log="", prepared="0", cannot_ask=False, error=""):
     Path(name).mkdir()
     Path(name, "node.log").write_text(log)
     (STATE / f"{name}.exits").write_text(exits)
@@ -27,6 +27,7 @@ def observe(name, values=(), exits="", log="", prepared="0", cannot_ask=False):
     observer = Observer(name, ["node.log"])
     observer.answers = [Answer(value) for value in values]
     observer.cannot_ask = cannot_ask
+    observer.error = error
     return observer
 
 
@@ -47,6 +48,9 @@ def observe(name, values=(), exits="", log="", prepared="0", cannot_ask=False):
         (CONTROLLED, {"values": [None, None]}, {"values": [None, None]}, INCONCLUSIVE),
         (BASE._replace(expectation=Expectation(), must_agree=True), HEALTHY, {"values": [4]}, REPRODUCED),
         (SILENCE, HEALTHY, {}, REPRODUCED),
+        (SILENCE._replace(error="timed out"), HEALTHY, {"error": "read(1) failed: TimeoutError"}, REPRODUCED),
+        (SILENCE._replace(error="timed out"), HEALTHY, {"error": "read(1) failed: Connection refused"}, INCONCLUSIVE),
+        (SILENCE._replace(error="key 4 is locked"), HEALTHY, {"error": "read(1) failed: key 1 is locked"}, REPRODUCED),
         (SILENCE, {}, HEALTHY, INCONCLUSIVE),
         (SILENCE, HEALTHY, {"cannot_ask": True}, INCONCLUSIVE),
         (SILENCE, HEALTHY, {"prepared": "1"}, INCONCLUSIVE),

@@ -25,10 +25,13 @@ LABELS = {NOT_REPRODUCED: "Not reproduced", REPRODUCED: "Reproduced", INCONCLUSI
 
 _POLL_S = 0.05
 _RETRY_S = 0.2
+_HANG_S = 3.0
 _MAX_LOG_BYTES = 1 << 20
 _QUOTED_LINES = 12
 _MAX_FATAL_LINES = 60
 _MAX_LISTED_PROBLEMS = 5
+_KINDS_OF_ERROR = ("(?i)timed out|timeout|deadline", "(?i)refused|Errno 111")
+"""Each library has its own words for these."""
 _DATE_WORDS = "Mon Tue Wed Thu Fri Sat Sun Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec AM PM UTC"
 
 
@@ -36,7 +39,7 @@ class Symptom(NamedTuple):
     """How the failure showed in the test. The fields that are set must all match.
 
     - A node exits with the `exit_status`, and prints a line with the words of `line`.
-    - The nodes `silent` never complete the `calls`.
+    - The nodes `silent` never complete the `calls`, and fail with the same kind of `error`.
     - The answer to the first call breaks the `expectation`, with one of the `problems` if any are known.
     - The nodes disagree on that answer, although they `must_agree`.
     - Some node's answer to the second call meets the `control`. It is about a key that survived in the test, and so
@@ -51,6 +54,7 @@ class Symptom(NamedTuple):
     exit_status: int | None = None
     line: str | None = None
     silent: Sequence[str] = ()
+    error: str | None = None
     expectation: Expectation | None = None
     problems: Sequence[str] = ()
     must_agree: bool = False
@@ -86,19 +90,30 @@ class Observer:
         """The answers to the calls of the last round in which all succeeded."""
         self.error = "no reply"
         self.cannot_ask = False
+        self._pending: tuple[Call, float] | None = None
 
     def keep_asking(self, client: Client, calls: Sequence[Call]) -> None:
         while True:
             answers = []
             try:
                 for call in calls:
+                    self._pending = call, time.monotonic()
                     answers.append(client.ask(call))
                 self.answers = answers
                 self.cannot_ask = False
             except Exception as error:  # noqa: BLE001 - the node may still be starting
                 self.cannot_ask = isinstance(error, CannotAskError)
-                self.error = f"{call} failed: {' '.join(str(error).split())[-300:] or type(error).__name__}"
+                self.error = f"{call} failed: {' '.join(str(error).split())[:300] or type(error).__name__}"
+            self._pending = None
             time.sleep(_RETRY_S)
+
+    def describe_error(self) -> str:
+        """Return why the node does not answer. A call that hangs says more than the error before it."""
+        if pending := self._pending:
+            call, began_s = pending
+            if time.monotonic() - began_s > _HANG_S:
+                return f"{call} timed out"
+        return self.error
 
     def read_statuses(self, kind: str) -> list[int]:
         """Return the exit statuses that cluster.sh has noted: of the set-up if `prepared`, of processes if `exits`."""
@@ -113,7 +128,7 @@ def _read_end(path: Path) -> str:
         with path.open("rb") as file:
             file.seek(max(0, path.stat().st_size - _MAX_LOG_BYTES))
             return file.read().decode(errors="replace")
-    except OSError:
+    except FileNotFoundError:
         return ""
 
 
@@ -183,7 +198,8 @@ def _judge_answers(symptom: Symptom, observers: Sequence[Observer]) -> Verdict |
     if symptom.control is not None:
         controls = [symptom.control.abbreviate(observer.answers[1]) for observer in observers if observer.answers]
         if controls and all(map(symptom.control.find_problems, controls)):
-            return Verdict(INCONCLUSIVE, f"{symptom.calls[1]} returned {controls[0]}, but that key survived the test")
+            problem = f"{symptom.calls[1]} returned {controls[0]}, although that key survived the test"
+            return Verdict(INCONCLUSIVE, f"{problem}; the nodes may keep data outside the directory that was saved")
 
     verdict = None
     answers = _collect_answers(symptom, observers)
@@ -200,10 +216,24 @@ def _judge_answers(symptom: Symptom, observers: Sequence[Observer]) -> Verdict |
     return verdict
 
 
+def _judge_silence(symptom: Symptom, errors: Sequence[str]) -> Verdict:
+    summary = f"{', '.join(symptom.silent)} did not serve within {symptom.limit_s:g} s"
+    for error in errors:
+        if symptom.error is None or _is_same_error(symptom.error, error):
+            return Verdict(REPRODUCED, f"{summary}: {error}")
+    return Verdict(INCONCLUSIVE, f"{summary}: {errors[0]}; but the error in the test was: {symptom.error}")
+
+
+def _is_same_error(wanted: str, error: str) -> bool:
+    if any(re.search(kind, wanted) and re.search(kind, error) for kind in _KINDS_OF_ERROR):
+        return True
+    return find_similar_line(wanted, [error]) is not None
+
+
 def judge(symptom: Symptom, observers: Sequence[Observer]) -> Verdict:
     verdict = _judge_observations(symptom, observers)
     if symptom.doubt and verdict.status != INCONCLUSIVE:
-        return Verdict(INCONCLUSIVE, f"{verdict.reason}, but {symptom.doubt}")
+        return Verdict(INCONCLUSIVE, f"{verdict.reason}; but that proves nothing, since {symptom.doubt}")
     return verdict
 
 
@@ -223,8 +253,7 @@ def _judge_observations(symptom: Symptom, observers: Sequence[Observer]) -> Verd
         if observer.cannot_ask:
             return Verdict(INCONCLUSIVE, f"{observer.name} could not be asked: {observer.error}")
     if symptom.silent and all(name in silent for name in symptom.silent):
-        error = silent[symptom.silent[0]].error
-        return Verdict(REPRODUCED, f"{', '.join(symptom.silent)} did not serve within {symptom.limit_s:g} s: {error}")
+        return _judge_silence(symptom, [silent[name].describe_error() for name in symptom.silent])
     if silent:
         return Verdict(INCONCLUSIVE, f"{', '.join(silent)} did not answer")
     return Verdict(NOT_REPRODUCED, "the nodes answered as expected")
@@ -283,7 +312,7 @@ def _print_answers(symptom: Symptom, observer: Observer) -> None:
     if statuses:
         print(f"{observer.name}: exited with status {statuses[0]}")
     elif not observer.answers:
-        print(f"{observer.name}: {observer.error}")
+        print(f"{observer.name}: {observer.describe_error()}")
     else:
         for index, answer in enumerate(observer.answers):
             call = symptom.calls[index]
@@ -330,9 +359,12 @@ def main() -> None:
         _print_log(symptom, observer, verdict)
     print(f"{LABELS[verdict.status]}: {verdict.reason}")
     (STATE / "verdict").write_text(str(verdict.status))
-    sys.stdout.flush()
-    os._exit(0)  # a client library may have threads that never end
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except OSError as problem:  # such as a log that only the node's user may read
+        print(f"{LABELS[INCONCLUSIVE]}: {problem}")
+    sys.stdout.flush()
+    os._exit(0)  # a client library may have threads that never end

@@ -185,11 +185,11 @@ class _MethodClient:
             if self._updated is None:
                 self._updated = self._ask(call)
             return self._updated
-        except (AttributeError, ImportError, NameError, TypeError) as error:
+        except Exception as error:
             self._client = None
-            raise CannotAskError(f"the client raised {error!r}") from error
-        except Exception:
-            self._client = None
+            lacks_file = isinstance(error, OSError) and error.filename is not None
+            if lacks_file or isinstance(error, (AttributeError, ImportError, NameError, TypeError)):
+                raise CannotAskError(f"the client raised {type(error).__name__}: {error}") from error
             raise
 
     def _ask(self, call: Call) -> Answer:

@@ -93,6 +93,13 @@ connect() {
     done
 }
 
+# stand_in_for DIRECTORY: let the nodes find the copy where they had their data in the test, and not what is there now.
+stand_in_for() {
+    [ -d "$1" ] || return 0
+    [ -n "$REPORT_ISOLATION" ] || give_up "the nodes might change $1; rename it, or run this as root"
+    mount -n --bind "$REPORT" "$1"
+}
+
 # require_free ADDRESS PORT: make sure that the questions will not go to another server on this machine.
 require_free() {
     if python3 -c 'import socket, sys; socket.create_connection(sys.argv[1:], 1)' "$1" "$2" 2>/dev/null; then
