@@ -61,13 +61,13 @@ class Credential(NamedTuple):
 
 def find_credentials(text: str) -> list[Credential]:
     """Return the credentials in URLs, options and configuration files, from left to right."""
-    found: dict[int, Credential] = {}
+    by_start: dict[int, Credential] = {}
     for pattern in _CREDENTIALS:
         for match in re.finditer(pattern, text, re.IGNORECASE | re.MULTILINE):
             start = match.start("value")
             key = match.groupdict().get("key") or "password"
-            found.setdefault(start, Credential(start, match["value"], key))
-    return sorted(found.values())
+            by_start.setdefault(start, Credential(start, match["value"], key))
+    return sorted(by_start.values())
 
 
 def _escape_json(text: str) -> str:

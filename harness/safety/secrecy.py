@@ -41,7 +41,7 @@ COMMON_WORDS = frozenset(
 
 class Secrecy(Enum):
     PERSONAL = auto()
-    """Harmless, but nobody's business, such as the home directory. It is replaced in logs, and stays in commands."""
+    """Harmless, but private, such as the home directory. It is replaced in logs, and stays in commands."""
     WORD = auto()
     """A password such as `admin`. It is replaced only where a log calls it a password, and stays in commands."""
     POSSIBLE = auto()

@@ -53,8 +53,8 @@ class Target(msgspec.Struct, frozen=True):
 
     def find_in(self, results: Results) -> Signature | None:
         """Return the signature of a violation in `results` that matches this target, or None."""
-        found = find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy, self.has_old_name)
-        return found or self._find_alike(results)
+        same = find_recurrence(self.signature, results, self.same_shape, self.may_be_legacy, self.has_old_name)
+        return same or self._find_alike(results)
 
     def _find_alike(self, results: Results) -> Signature | None:
         name = self.signature.checker

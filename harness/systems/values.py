@@ -85,7 +85,7 @@ def _add_variable(inventory: Inventory, name: str, value: str, places: Sequence[
 
 
 def _list_commands(system: System, node: NodeDescription) -> list[list[str]]:
-    """Return the commands that the adapter has for the node. Whoever needs a missing one reports the error."""
+    """Return the commands that the adapter has for the node. The reproducer reports a missing one."""
     commands = []
     with suppress(UsageError):
         commands += node.read_setup_commands()

@@ -136,7 +136,7 @@ class MountedFiles:
             self._texts[copy] = replace_addresses(text, self._renamed)
 
     def _withhold(self, copy: Path, reason: str) -> None:
-        self._note(f"`{copy}` is not included, since {reason}. Copy the original, or one of your own, to that path.")
+        self._note(f"`{copy}` is not included, since {reason}. Copy the original, or a substitute, to that path.")
         command = self._draft.quote(["require_file", str(copy)])
         if command not in self._commands:
             self._commands.insert(0, command)

@@ -112,7 +112,7 @@ def extract_content(form: str, reply: Any) -> Any:  # noqa: ANN401 - any JSON
         if form == "balances":
             return sum(dict(reply or {}).values())
     except (TypeError, ValueError, LookupError):
-        pass
+        return reply
     return reply
 
 
