@@ -49,6 +49,8 @@ MAPS = ("kv", "kv-unsplit", "multi-register")
 LOSSES = (AnomalyName.LOST_WRITE, AnomalyName.LOST_ELEMENT, AnomalyName.DIRTY_READ)
 """The anomalies in which a write is gone for good, whether or not it was acknowledged."""
 
+_RELABELLED = (*LOSSES, AnomalyName.CONCURRENT_DIRTY_READ)
+
 
 class Remainder(NamedTuple):
     """The operations of one key that remain to be checked, and the model to check them with."""
@@ -100,7 +102,7 @@ class Diagnoser:
         where = f" ({PurePath(self._history.source).name}:{line})" if line else ""
         if sentence := anomalies.explain(violation):
             return replace(violation, anomaly=name, label=None, sentence=sentence + where)
-        if name not in LABELS or (name not in LOSSES and violation.label not in LOSSES):
+        if name not in LABELS or (name not in _RELABELLED and violation.label not in LOSSES):
             return replace(violation, anomaly=name)
         old_label = LABELS[violation.label] if violation.label else ""
         unlabelled = violation.sentence.removesuffix(where).removesuffix(old_label)
@@ -150,7 +152,14 @@ class _ValueAnomalies(KeyAnomalies):
     @cached_property
     def _miss_by_read(self) -> dict[int, Miss]:
         """The miss of each read, by call rank. Of several, the one most likely to be a lost write is chosen."""
-        return {miss.read.call_rank: miss for miss in sorted(self.misses, key=attrgetter("may_be_lost", "age"))}
+        misses = (miss for miss in self.misses if not miss.is_concurrent)
+        return {miss.read.call_rank: miss for miss in sorted(misses, key=attrgetter("may_be_lost", "age"))}
+
+    @cached_property
+    def _reads_after_concurrent_undo(self) -> set[int]:
+        """The call ranks of the reads that show that the later of two concurrent writes was undone."""
+        misses = (miss for miss in self.misses if miss.is_concurrent and miss.is_unacknowledged)
+        return {miss.read.call_rank for miss in misses if self._is_lost(miss)}
 
     @cached_property
     def _reads_with_real_loss(self) -> set[int]:
@@ -160,8 +169,10 @@ class _ValueAnomalies(KeyAnomalies):
     def _classify(self, op: Operation) -> AnomalyName | None:
         """Return the anomaly that the operation shows by itself, such as a lost write or a stale read, or None."""
         miss = self._miss_by_read.get(op.call_rank)
+        if miss is None and self._is_unexpected(op):
+            return AnomalyName.UNEXPECTED_VALUE
         if miss is None:
-            return AnomalyName.UNEXPECTED_VALUE if self._is_unexpected(op) else None
+            return AnomalyName.CONCURRENT_DIRTY_READ if op.call_rank in self._reads_after_concurrent_undo else None
         if not self._is_lost(miss):
             return AnomalyName.STALE_READ
         return AnomalyName.LOST_WRITE if op.call_rank in self._reads_with_real_loss else AnomalyName.DIRTY_READ

@@ -7,7 +7,7 @@ for much longer than they were behind, or in a way in which none of them was. Th
 depends on it.
 
 A write also counts as completed once it has been read. If only such writes are gone, and none that was acknowledged,
-the anomaly is a dirty read.
+the anomaly is a dirty read. If the undone write overlaps the one that remains, only the reads tell which came last.
 """
 
 from bisect import bisect_left, bisect_right
@@ -55,7 +55,8 @@ class Miss(NamedTuple):
     `age` is the time from the oldest write that the read missed to the read. `lag` is the part of that time for which
     the read is known to be merely stale. `may_be_lost` is false if later reads show that nothing was lost, or if a
     single read is the only sign of it. If the value `is_overwritten` later, no read can settle the question. The miss
-    `is_unacknowledged` if that is true of every write that the read missed.
+    `is_unacknowledged` if that is true of every write that the read missed, and `is_concurrent` if the missed write
+    overlaps the one that the read saw.
     """
 
     read: Operation
@@ -66,6 +67,7 @@ class Miss(NamedTuple):
     symptoms: Symptom = Symptom.NONE
     is_overwritten: bool = False
     is_unacknowledged: bool = False
+    is_concurrent: bool = False
 
 
 class Staleness:
@@ -110,8 +112,9 @@ def find_register_misses(
     reads_by_oldest_write: dict[int, list[Operation]] = {}
     for stale in find_stale_observations(register.writes, register.observations, lambda _: initial):
         read = stale.observation.operation
-        is_read = read.f == "read" or read.status == "fail"
-        if is_read and stale.overwritten is not None and (missed := register.find_missed_writes(stale.observation)):
+        if not _only_reads(read) or stale.overwritten is None:
+            continue
+        if missed := register.find_missed_writes(stale.observation):
             misses.append((read, missed))
             reads_by_oldest_write.setdefault(missed[0].operation.call_rank, []).append(read)
     newest_missed = {missed[0].operation.call_rank: missed[-1].operation for _, missed in misses}
@@ -125,6 +128,11 @@ def find_register_misses(
         if miss.may_be_lost and all(write.operation.status != "ok" for write in missed):
             miss = miss._replace(is_unacknowledged=not register.misses_acknowledged_write(read))
         yield miss
+    yield from register.find_concurrent_misses()
+
+
+def _only_reads(op: Operation) -> bool:
+    return op.f == "read" or op.status == "fail"
 
 
 class _Register:
@@ -178,6 +186,51 @@ class _Register:
         examined = self.writes[start:middle] + self.writes[max(middle, end - MAX_WRITES_COMPARED) : end]
         missed = [write for write in examined if write.operation.return_rank < read.call_rank]
         return sorted(missed, key=lambda write: write.operation.return_rank)
+
+    def find_concurrent_misses(self) -> Iterator[Miss]:
+        """Yield the reads that return to a value after an overlapping, unacknowledged write was seen to replace it."""
+
+        def last_seen(write: Update) -> int:
+            return self._last_reader[write.value].call_rank
+
+        unique = {write.value: write for write in self.writes if self._write_counts[write.value] == 1}
+        seen = (write for write in unique.values() if write.value in self._last_reader)
+        unacknowledged = sorted((write for write in seen if write.operation.status != "ok"), key=last_seen)
+        first_misses: dict[Hashable, Operation] = {}
+        for observation in interruptible(self.observations):
+            read = observation.operation
+            if not _only_reads(read) or observation.value not in unique:
+                continue
+            source = unique[observation.value].operation
+            # A write that is still seen after the source has completed must have taken effect after it.
+            index = bisect_right(unacknowledged, source.return_rank, key=last_seen)
+            if index == len(unacknowledged) or not self._is_undone(unacknowledged[index], source, read):
+                continue
+            write = unacknowledged[index]
+            first_miss = first_misses.setdefault(observation.value, read)
+            is_repeated = first_miss.return_rank < self._last_reader[observation.value].call_rank
+            follows_fault = self._last_fault_before(return_time(read)) >= return_time(write.operation)
+            if not is_repeated and not follows_fault:
+                continue
+            # Lag may explain it in two ways: this read is stale, or else the reads of the other value are.
+            own_age = call_time(read) - return_time(write.operation)
+            other_age = call_time(self._last_reader[write.value]) - return_time(source)
+            age = min(own_age, other_age)
+            yield Miss(read, write.operation, age, lag=0, may_be_lost=True, is_unacknowledged=True, is_concurrent=True)
+
+    def _is_undone(self, write: Update, source: Operation, read: Operation) -> bool:
+        """Return whether a write that overlaps `source` is gone when `read` sees that, and no acknowledged write is."""
+        op = write.operation
+        overlaps = op.call_rank < source.return_rank and source.call_rank < op.return_rank
+        if op is source or not overlaps:
+            return False
+        version = self._first_reader[write.value].version
+        if version is not None and read.version is not None and version <= read.version:
+            return False
+        if source.f == "cas" and cas_argument(source)[0] == write.value:
+            return False
+        is_gone = self._is_read_before(write, read) and not self._is_read_after(write, read)
+        return is_gone and not self.misses_acknowledged_write(read)
 
     def misses_acknowledged_write(self, read: Operation) -> bool:
         """Return whether an acknowledged write is known to have replaced the value before the read.

@@ -111,6 +111,8 @@ def find_violated_rule(violation: Violation) -> BrokenRule:
     blocked = violation.blocked
     kind = _describe_kind(blocked)
     model = violation.source.model if violation.source else None
+    if anomaly is AnomalyName.CONCURRENT_DIRTY_READ:
+        return BrokenRule(str(AnomalyName.DIRTY_READ), "concurrent writes")
     # Versions say nothing if an erase may have restarted them.
     compares_versions = anomaly not in _CLEARER_THAN_VERSIONS and not any(map(is_erase, violation.window))
     if compares_versions and (rule := legacy_rule(violation).rule) != UNEXPLAINED:

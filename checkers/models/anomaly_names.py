@@ -14,6 +14,7 @@ class AnomalyName(StrEnum):
     LOST_WRITE = "lost write"
     LOST_ELEMENT = "lost element"
     DIRTY_READ = "dirty read"
+    CONCURRENT_DIRTY_READ = "dirty read (concurrent writes)"
     RESURRECTED_VALUE = "resurrected value"
     RESURRECTED_ELEMENT = "resurrected element"
     DAMAGED_VALUE = "damaged value"
@@ -46,6 +47,7 @@ LABELS = {
     AnomalyName.LOST_WRITE: ": a lost write",
     AnomalyName.LOST_ELEMENT: ": a lost element",
     AnomalyName.DIRTY_READ: ": a dirty read, of a write that was never acknowledged and then undone",
+    AnomalyName.CONCURRENT_DIRTY_READ: ": a dirty read, of a concurrent write that was never acknowledged",
     AnomalyName.OUT_OF_ORDER: ": out of order",
 }
 

@@ -113,6 +113,22 @@ def was_named(failure: Signature, old: Signature) -> bool:
     return failure == _DIRTY_READ and old in LOSSES
 
 
+_CONCURRENT_DIRTY_READ = Signature("linearizable", "dirty read", "concurrent writes")
+_RULES_OF_WRONG_READS = ("dirty read", "stale read", "a version goes back", "no order explains it")
+_SHAPES_OF_READS = ("", "read", "get", "get empty", "cas mismatch", "cas failed")
+
+
+def is_special_case(failure: Signature, general: Signature) -> bool:
+    """Return whether a record of the other signature `general` also covers this failure.
+
+    If two writes overlap, either may be the later one. A dirty read of one can then be explained as a stale read too,
+    which is how earlier releases named it. No acknowledged write is lost under either explanation.
+    """
+    if failure != _CONCURRENT_DIRTY_READ or general.checker != failure.checker:
+        return False
+    return general.rule in _RULES_OF_WRONG_READS and general.shape in _SHAPES_OF_READS
+
+
 def plain_words(message: str, values: Collection[str] = ()) -> str:
     """Derive a rule from a user's message by keeping only the ordinary words of its first line.
 

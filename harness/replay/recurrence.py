@@ -9,7 +9,14 @@ import msgspec
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.failures.rate import upper_bound
-from splitbrain.harness.failures.signature import Signature, all_signatures, legacy_signature, signature_of, was_named
+from splitbrain.harness.failures.signature import (
+    Signature,
+    all_signatures,
+    is_special_case,
+    legacy_signature,
+    signature_of,
+    was_named,
+)
 from splitbrain.harness.stored_runs.artefact import first_signature
 
 _CONFIDENCE = 0.95
@@ -81,6 +88,7 @@ def find_recurrence(
     first = signature_of(name, check) if may_be_legacy and is_same(legacy_signature(name, check)) else None
     signatures = all_signatures(name, check)
     matches = list(filter(is_same, signatures))
+    matches += [signature for signature in signatures if is_special_case(signature, recorded)]
     if has_old_name:
         matches += [signature for signature in signatures if was_named(signature, recorded)]
     return matches[0] if matches else first

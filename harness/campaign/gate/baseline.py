@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, was_named
+from splitbrain.harness.failures.signature import Signature, is_recovery_failure_of_crash, is_special_case, was_named
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord, Integer
@@ -144,6 +144,7 @@ class Baseline(msgspec.Struct, frozen=True):
                 entry.signature == signature
                 or (entry.is_legacy and entry.signature in covering)
                 or is_recovery_failure_of_crash(entry.signature, signature)
+                or is_special_case(signature, entry.signature)
                 or (not self.names_dirty_reads and was_named(signature, entry.signature))
                 or entry in inherited
             )

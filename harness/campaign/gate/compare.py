@@ -8,7 +8,7 @@ from statistics import median
 import msgspec
 
 from splitbrain.harness.campaign.gate.failures import FailureGroup, group_failures
-from splitbrain.harness.failures.signature import Signature, was_named
+from splitbrain.harness.failures.signature import Signature, is_special_case, was_named
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row, count_outcomes
 
@@ -79,6 +79,8 @@ def _build_failure_matcher(rows: Sequence[Row]) -> Callable[[Row, Signature | No
         if signature is None:
             return False
         if signature in signatures:
+            return True
+        if any(is_special_case(signature, general) for general in signatures if general):
             return True
         if any(was_named(signature, old) for old in old_names):
             return True

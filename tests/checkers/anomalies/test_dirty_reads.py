@@ -95,6 +95,50 @@ def test_a_concurrent_write_is_lost_if_it_is_known_to_be_the_later_one(model, st
     assert find_rules([first, replace(second, call_time=0.5), *rest], model) == [expected]
 
 
+def overlap_first_two(text):
+    first, second, *rest = parse(text)
+    return [first, replace(second, call_time=0.5), *rest]
+
+
+@pytest.mark.parametrize(
+    ("model", "text"),
+    [
+        ("register", "write 1; write? 2; read -> 1; read -> 2; read -> 1; read -> 1"),
+        ("register", "write? 2; write 1; read -> 2; read -> 1; read -> 1"),
+        ("register", f"{UNDONE}{'; read -> 1' * 20}; write 3; read -> 3"),
+        ("cas-register", "write 1; cas? [1, 2]; read -> 2; read -> 1; read -> 1"),
+        ("versioned-register", "write 1 @1; write? 2; read -> 2 @2; read -> 1 @1; read -> 1 @1"),
+        ("revision-register", "write 1 @4; write? 2; read -> 2 @9; read -> 1 @4; read -> 1 @4"),
+        ("kv", "put 'a'; put? 'b'; get -> 'b'; get -> 'a'; get -> 'a'"),
+        ("multi-register", "write [[0, 1]]; write? [[0, 2]]; read -> [[0, 2]]; read -> [[0, 1]]; read -> [[0, 1]]"),
+    ],
+)
+def test_the_undone_write_may_overlap_the_one_that_remains(model, text):
+    violations, is_complete = find_all_violations(check(overlap_first_two(text), model), Meter(Budget()))
+    assert list(map(find_violated_rule, violations)) == [(DIRTY, "concurrent writes")]
+    assert violations[0].label is violations[0].anomaly
+    assert is_complete
+    assert DIRTY not in find_rules(overlap_first_two(text.replace("?", "")), model)
+
+
+@pytest.mark.parametrize(
+    ("model", "text"),
+    [
+        ("register", f"{UNDONE}; read -> 1"),
+        ("register", f"{UNDONE}; read -> 1; read -> 1; read -> 2"),
+        ("register", f"{UNDONE}; write 3; read -> 1; read -> 1"),
+        ("register", f"{UNDONE}; read -> 1; read -> 1; write 3; read -> 1; read -> 1; read -> 1; read -> 3"),
+        ("cas-register", "write? 2; cas [2, 1]; read -> 2; read -> 1; read -> 1"),
+        ("revision-register", "write 1 @9; write? 2; read -> 2 @4; read -> 1 @9; read -> 1 @9"),
+        ("kv", "put 'a'; put? 'b'; get -> 'b'; append 'x'; get -> 'a'; get -> 'a'"),
+    ],
+)
+def test_lag_and_loss_after_overlapping_writes_are_not_dirty_reads(model, text):
+    rules = find_rules(overlap_first_two(text), model)
+    assert rules
+    assert DIRTY not in rules
+
+
 def test_an_acknowledged_write_among_many_others_is_lost():
     writes = [f"write{'' if value == 30 else '?'} {value}; read -> {value}" for value in range(60)]
     assert find_rules(parse("; ".join([*writes, "read; read"])), "register") == [LOST]

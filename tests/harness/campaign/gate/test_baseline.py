@@ -204,3 +204,22 @@ def test_only_an_earlier_release_means_dirty_reads_by_a_loss(failed, accept, los
 
     assert not compare_campaigns([failed(loss)], [failed(dirty)]).new
     assert compare_campaigns([msgspec.structs.replace(failed(loss), names_dirty_reads=True)], [failed(dirty)]).new
+
+
+@pytest.mark.parametrize(
+    ("rule", "shape", "is_accepted"),
+    [
+        ("dirty read", "", True),
+        ("stale read", "", True),
+        ("a version goes back", "read", True),
+        ("no order explains it", "get", True),
+        ("no order explains it", "cas", False),
+        ("lost write", "", False),
+    ],
+)
+def test_a_dirty_read_of_a_concurrent_write_is_accepted_under_its_other_names(failed, accept, rule, shape, is_accepted):
+    dirty = Signature("linearizable", "dirty read", "concurrent writes")
+    other = Signature("linearizable", rule, shape)
+    assert accept(failed(other)).accepts(failed(dirty), dirty) == is_accepted
+    assert bool(compare_campaigns([failed(other)], [failed(dirty)]).new) != is_accepted
+    assert not accept(failed(dirty)).accepts(failed(other), other)
