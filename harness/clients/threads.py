@@ -210,6 +210,10 @@ _GC_THRESHOLD = 700
 _MIN_BLOCKING_CALLS = 3
 """How many calls must block before a method counts as blocking. A single slow call may be due to machine load."""
 
+_CLEAN_UP_S = 0.2
+_MAX_CANCELLATIONS = 5
+"""The clean-up of a task may hang too. It is then cancelled again, and in the end abandoned."""
+
 
 class ClientThread:
     """A thread that makes the calls of one client, since some libraries tie their objects to a thread."""
@@ -279,7 +283,7 @@ class ClientLoop:
         return asyncio.run_coroutine_threadsafe(_await_safely(call), self.inbox.loop)
 
     def end(self) -> None:
-        """Stop the loop, abandoning its remaining tasks."""
+        """Have the loop cancel its remaining tasks and stop. Returns without waiting."""
         self._has_ended = True
         if self._inbox is not None:
             with suppress(RuntimeError):  # it is closed already
@@ -291,7 +295,20 @@ class ClientLoop:
             with suppress(BaseException):  # such as SystemExit, raised by a background task of a library
                 loop.run_forever()
         loop.set_exception_handler(lambda loop, context: None)  # which would complain about the tasks that are left
+        _cancel_tasks(loop)
         loop.close()
+
+
+def _cancel_tasks(loop: asyncio.AbstractEventLoop) -> None:
+    """Let the tasks of a stopped loop clean up. The garbage collector would run that code after the loop is closed."""
+    for _ in range(_MAX_CANCELLATIONS):
+        tasks = asyncio.all_tasks(loop)
+        if not tasks:
+            return
+        for task in tasks:
+            task.cancel()
+        with suppress(BaseException):  # whatever the tasks raise
+            loop.run_until_complete(asyncio.wait(tasks, timeout=_CLEAN_UP_S))
 
 
 async def _await_safely(call: Callable[[], Awaitable[Any]]) -> Any:  # noqa: ANN401 - whatever the client returns

@@ -14,7 +14,7 @@ from contextlib import suppress
 import pytest
 
 from splitbrain.harness.clients.base import Definite, Indefinite
-from splitbrain.harness.clients.threads import ClientLoops, in_client_thread
+from splitbrain.harness.clients.threads import ClientLoop, ClientLoops, in_client_thread
 from splitbrain.harness.clients.wrapper import UserClient
 from splitbrain.harness.environments.local import namespaces
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -613,3 +613,27 @@ def test_signals_end_a_run_whose_clients_do_not_end(stubborn, number):
         _, said = process.communicate(timeout=LONG_S)
     assert process.returncode == 130
     assert said.endswith("splitbrain: interrupted; everything it started has been stopped\n")
+
+
+@pytest.mark.parametrize("clean_up_hangs", [False, True])
+def test_a_hanging_call_cleans_up_before_its_loop_is_closed(clean_up_hangs):
+    has_begun = threading.Event()
+    is_clean = threading.Event()
+    never = asyncio.Event()
+
+    async def hang():
+        has_begun.set()
+        try:
+            await never.wait()
+        finally:
+            try:
+                if clean_up_hangs:
+                    await never.wait()
+            finally:
+                asyncio.get_running_loop().call_soon(is_clean.set)  # as closing a stream does
+
+    loop = ClientLoop()
+    loop.submit(hang)
+    assert has_begun.wait(LONG_S)
+    loop.end()
+    assert is_clean.wait(LONG_S)
