@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.checkers.history import Key, Operation
 from splitbrain.checkers.history.display import ERASE
+from splitbrain.checkers.models.hints import as_elements
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.clients.cas_objects import NO_KEY
 from splitbrain.harness.clients.deletes import REMOVE
@@ -116,7 +117,7 @@ def _list_last_values(updates: Sequence[Operation], acknowledged: Sequence[Opera
     candidates = [(None, -math.inf), *((_find_value_after(op), _find_return_ns(op)) for op in updates)]
     values = []
     for value, return_ns in candidates:
-        later = (op for op in acknowledged if (op.call_time or 0) > return_ns)
+        later = (op for op in reversed(acknowledged) if (op.call_time or 0) > return_ns)
         if value not in values and all(_find_value_after(op) == value for op in later):
             values.append(value)
     return values
@@ -175,14 +176,15 @@ def _expect_elements(history: KeyHistory, addition: str) -> Expectation:
 
 def _ask_set(workload: Workload, history: KeyHistory) -> Question:
     added = _list_values(history.list_possible("add"))
-    present = _list_values(history.list_acknowledged("add"))
-    removed = []
+    present = set(_list_values(history.list_acknowledged("add")))
+    removed = set()
     if workload.consistency != EVENTUAL:
-        removed = _list_values(history.list_acknowledged(REMOVE))
+        removed = set(_list_values(history.list_acknowledged(REMOVE)))
         if isinstance(workload, SetFull):
-            present += [element for op in history.list_acknowledged("read") for element in op.result or ()]
+            for read in history.list_acknowledged("read"):
+                present |= as_elements(read.result)
 
-    may_be_gone = _list_values(history.list_possible(REMOVE))
+    may_be_gone = set(_list_values(history.list_possible(REMOVE)))
     required = [element for element in added if element in present and element not in may_be_gone]
     allowed = [element for element in added if element not in removed]
     expectation = Expectation(required=required, allowed=allowed, is_unique=True)

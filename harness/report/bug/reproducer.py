@@ -47,81 +47,76 @@ def _choose_launcher(system: System) -> Launcher:
     return launch_image if system.image else launch_processes
 
 
-class Reproducer:
-    """Methods raise OSError, and `UsageError` for an error in the adapter."""
+def write_reproducer(draft: Draft, restart: Restart, symptom: Symptom) -> Script:
+    """Write the script and its files, in place of any earlier ones.
 
-    def __init__(self, draft: Draft) -> None:
-        self._draft = draft
-        self._test = draft.test
-        self._system = draft.system
-        self._layout = draft.layout
-        self._values = draft.values
-        self._directory = draft.directory
+    Raises `NoScriptError`, OSError, and `UsageError` for an error in the adapter.
+    """
+    launch = _choose_launcher(draft.system)(draft, restart)
+    if not symptom.is_fatal:
+        symptom = symptom._replace(doubt=symptom.doubt or launch.doubt)
+    writer = ClientWriter(draft, launch)
+    client = writer.write(symptom.calls, draft.test.client_command, needs_updates=bool(symptom.silent))
+    if client.settings["kind"] == "command":
+        symptom = symptom._replace(error=None)  # it does not use the words of the test's client
+    if symptom.silent and client.calls != symptom.calls:
+        symptom = symptom._replace(doubt=symptom.doubt or "this script cannot try an update")
 
-    def write(self, restart: Restart, symptom: Symptom) -> Script:
-        """Write the script and its files, in place of any earlier ones. Raises `NoScriptError`."""
-        launch = _choose_launcher(self._system)(self._draft, restart)
-        if not symptom.is_fatal:
-            symptom = symptom._replace(doubt=symptom.doubt or launch.doubt)
-        writer = ClientWriter(self._draft, launch)
-        client = writer.write(symptom.calls, self._test.client_command, needs_updates=bool(symptom.silent))
-        if client.settings["kind"] == "command":
-            symptom = symptom._replace(error=None)  # it does not use the words of the test's client
-        if symptom.silent and client.calls != symptom.calls:
-            symptom = symptom._replace(doubt=symptom.doubt or "this script cannot try an update")
+    body = [*client.preparation, *_write_failure(draft, symptom, client)]
+    for node in draft.layout.nodes:
+        body += _write_files(draft, node)
+    body += launch.preparation
+    for name, start in launch.nodes.items():
+        clients = [f"ask_with {draft.quote(words)}" for words in client.commands.get(name, ())]
+        commands = [shlex.join(["select_node", name]), *clients, *start]
+        body += ["(", *(f"    {command}" for command in commands), ") &"]
 
-        body = [*client.preparation, *self._write_failure(symptom, client)]
-        for node in self._layout.nodes:
-            body += self._write_files(node)
-        body += launch.preparation
-        for name, start in launch.nodes.items():
-            clients = [f"ask_with {self._draft.quote(words)}" for words in client.commands.get(name, ())]
-            commands = [shlex.join(["select_node", name]), *clients, *start]
-            body += ["(", *(f"    {command}" for command in commands), ") &"]
+    lines = ["set -e", ". ./support/cluster.sh", *launch.entry]
+    lines += [*draft.values.format_preamble(), *body, "python3 -m support.check"]
+    script = draft.directory / SCRIPT
+    script.write_text(_HEADER + "".join(f"{line}\n" for line in lines), encoding="utf-8")
+    script.chmod(0o755)
+    unused = _CONTAINER_SUPPORT if draft.layout.subnet is None else ()
+    ignored = shutil.ignore_patterns("__pycache__", *unused)
+    shutil.copytree(_SUPPORT, draft.directory / _SUPPORT.name, ignore=ignored, dirs_exist_ok=True)
+    return Script(lines, [*launch.notes, *client.notes])
 
-        lines = ["set -e", ". ./support/cluster.sh", *launch.entry]
-        lines += [*self._values.format_preamble(), *body, "python3 -m support.check"]
-        script = self._directory / SCRIPT
-        script.write_text(_HEADER + "".join(f"{line}\n" for line in lines), encoding="utf-8")
-        script.chmod(0o755)
-        unused = _CONTAINER_SUPPORT if self._layout.subnet is None else ()
-        ignored = shutil.ignore_patterns("__pycache__", *unused)
-        shutil.copytree(_SUPPORT, self._directory / _SUPPORT.name, ignore=ignored, dirs_exist_ok=True)
-        return Script(lines, [*launch.notes, *client.notes])
 
-    def _write_failure(self, symptom: Symptom, client: ReportClient) -> list[str]:
-        """Write the input of `support.check`, and return the commands that complete it."""
-        encoded = symptom._asdict()
-        encoded["calls"] = [call._asdict() for call in client.calls]
-        encoded["expectation"] = symptom.expectation and symptom.expectation._asdict()
-        encoded["control"] = symptom.control and symptom.control._asdict()
-        fields = ("name", "address", "port", "peer_port", "python", "member", "joins")
-        failure = {
-            "symptom": self._hide_strings(encoded),
-            "nodes": [{field: getattr(node.location, field) for field in fields} for node in self._layout.nodes],
-            "logs": list(dict.fromkeys([*self._system.logs, "node.log"])),
-            "setup_limit_s": self._test.timeouts.startup_timeout,
-        }
-        (self._directory / "failure.json").write_text(_format_json(failure), encoding="utf-8")
-        return self._values.write_file(self._directory / "client.json", _format_json(client.settings), is_source=True)
+def _write_failure(draft: Draft, symptom: Symptom, client: ReportClient) -> list[str]:
+    """Write the input of `support.check`, and return the commands that complete it."""
+    encoded = symptom._asdict()
+    encoded["calls"] = [call._asdict() for call in client.calls]
+    encoded["expectation"] = symptom.expectation and symptom.expectation._asdict()
+    encoded["control"] = symptom.control and symptom.control._asdict()
+    fields = ("name", "address", "port", "peer_port", "python", "member", "joins")
+    failure = {
+        "symptom": _hide_strings(draft, encoded),
+        "nodes": [{field: getattr(node.location, field) for field in fields} for node in draft.layout.nodes],
+        "logs": list(dict.fromkeys([*draft.system.logs, "node.log"])),
+        "setup_limit_s": draft.test.timeouts.startup_timeout,
+    }
+    (draft.directory / "failure.json").write_text(_format_json(failure), encoding="utf-8")
+    return draft.values.write_file(draft.directory / "client.json", _format_json(client.settings), is_source=True)
 
-    def _hide_strings(self, value: object) -> object:
-        if isinstance(value, str):
-            return self._values.hide(value)
-        if isinstance(value, Mapping):
-            return {key: self._hide_strings(item) for key, item in value.items()}
-        if isinstance(value, list | tuple):
-            return [self._hide_strings(item) for item in value]
-        return value
 
-    def _write_files(self, node: NodeDescription) -> list[str]:
-        """Write the node's files, and return the commands that complete them."""
-        commands = []
-        for path, text in locate_files(node).items():
-            if path.is_relative_to(node.location.directory):
-                copy = self._directory / node.location.name / path.relative_to(node.location.directory)
-                commands += self._values.write_file(copy, text, is_for_container=self._layout.subnet is not None)
-        return commands
+def _hide_strings(draft: Draft, value: object) -> object:
+    if isinstance(value, str):
+        return draft.values.hide(value)
+    if isinstance(value, Mapping):
+        return {key: _hide_strings(draft, item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_hide_strings(draft, item) for item in value]
+    return value
+
+
+def _write_files(draft: Draft, node: NodeDescription) -> list[str]:
+    """Write the node's files, and return the commands that complete them."""
+    commands = []
+    for path, text in locate_files(node).items():
+        if path.is_relative_to(node.location.directory):
+            copy = draft.directory / node.location.name / path.relative_to(node.location.directory)
+            commands += draft.values.write_file(copy, text, is_for_container=draft.layout.subnet is not None)
+    return commands
 
 
 def _format_json(value: object) -> str:

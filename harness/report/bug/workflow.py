@@ -14,7 +14,7 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.report.bug.document import Document, Reproduction
 from splitbrain.harness.report.bug.launch import Draft, NoScriptError
 from splitbrain.harness.report.bug.layout import choose_layout
-from splitbrain.harness.report.bug.reproducer import SCRIPT, Reproducer
+from splitbrain.harness.report.bug.reproducer import SCRIPT, write_reproducer
 from splitbrain.harness.report.bug.saved_data import Restart, SavedData
 from splitbrain.harness.report.bug.support.check import Symptom
 from splitbrain.harness.report.bug.symptom import Symptoms
@@ -57,7 +57,7 @@ class BugReport:
         self._saved = SavedData(run, self._results, test.nodes, directory)
         self._layout = choose_layout(test, self._system, self._saved, run, directory)
         self._values = Values(self._system, self._layout.nodes, run, self._results, directory)
-        self._reproducer = Reproducer(Draft(test, self._system, self._layout, self._values, directory))
+        self._draft = Draft(test, self._system, self._layout, self._values, directory)
 
     def write(self, verify_limit_s: float | None) -> Summary:
         """Write the report. With a time limit, first try which crash's data shows the failure."""
@@ -70,7 +70,7 @@ class BugReport:
             if obstacle is None and verify_limit_s is not None:
                 chosen, verification = self._try(attempts, verify_limit_s)
             if chosen is not None:
-                script = self._reproducer.write(*chosen)
+                script = write_reproducer(self._draft, *chosen)
         except NoScriptError as error:
             obstacle = f"there is no script, since {error}"
             verification = Verification("not tried", obstacle)
@@ -111,7 +111,7 @@ class BugReport:
         for attempt in attempts:
             crash = attempt.restart.crash
             self._say(f"running {SCRIPT} on the data from {crash.time:.1f} s ({len(misses) + 1} of {len(attempts)})")
-            self._reproducer.write(*attempt)
+            write_reproducer(self._draft, *attempt)
             verification = verify(self._directory, self._run, self._values.needed, remaining_s)
             if verification.outcome != "not reproduced":
                 return attempt, verification
