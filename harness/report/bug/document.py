@@ -18,7 +18,7 @@ from splitbrain.harness.report.bug.reproducer import SCRIPT, Script
 from splitbrain.harness.report.bug.saved_data import Restart
 from splitbrain.harness.report.bug.values import Values
 from splitbrain.harness.report.bug.verification import Verification
-from splitbrain.harness.report.bug.wording import describe_promise, drop_references, explain_faults
+from splitbrain.harness.report.bug.wording import describe_promise, explain_faults, rephrase
 from splitbrain.harness.report.campaign.markdown import render_code_block
 from splitbrain.harness.report.crash_text import (
     describe_crash,
@@ -121,7 +121,7 @@ class Document:
 
     def _hide(self, text: str) -> str:
         """Return the line without the values of variables, and without paths that only the run's directory has."""
-        text = drop_references(text, _TIMELINE)
+        text = rephrase(text, _TIMELINE)
         text = text.replace(self._run_prefix, "")
         return self._values.hide(text)
 

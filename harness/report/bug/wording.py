@@ -98,6 +98,14 @@ _REFERENCES = {
 }
 """What stored messages say about a run's files and the tester's settings, and what a report says instead."""
 
+_SHORTHAND = {
+    r"\bdisk: (\S+(?: \(writes\))?) disk of ": r"disk (\1) on ",  # "lose disk of n1" sounds as if all data were gone
+    r"(?<= s  heal )( +)(\S+) ends$": r"\1the fault `\2` ends",
+    r"(?<=\. )(\d+ of \d+ keys)\.": r"There are violations on \1.",
+    r"possible (states?) when the marked operation returned": r"the \1 that a correct system could have had at `>`",
+}
+"""Phrases of stored messages that only the harness's users know, and their meanings."""
+
 
 def describe_promise(run: Path, test: Test, check: str, model: str | None) -> str:
     """Return what a system that passes the check guarantees. `model` is that of the counterexample, if there is one."""
@@ -144,8 +152,8 @@ def _explain_fault(row: FaultRow) -> str:
     return f"`{row.fault}` {about.does}."
 
 
-def drop_references(text: str, timeline: str) -> str:
-    """Return a stored message without files and settings that a report lacks. `timeline` is its file of log lines."""
-    for pattern, replacement in _REFERENCES.items():
+def rephrase(text: str, timeline: str) -> str:
+    """Return a stored message for a reader who has only the report. `timeline` is its file of log lines."""
+    for pattern, replacement in (_REFERENCES | _SHORTHAND).items():
         text = re.sub(pattern, replacement.format(timeline=timeline), text)
     return text

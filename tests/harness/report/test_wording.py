@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from splitbrain import Operation, check
 from splitbrain.checkers.transactions.levels import LEVELS
 from splitbrain.harness.checks.coverage import describe_last_error
 from splitbrain.harness.checks.judge import SYSTEM_CHECKS
@@ -17,10 +18,10 @@ from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.impact import FaultRow
 from splitbrain.harness.report.bug import wording
-from splitbrain.harness.report.bug.wording import describe_promise, drop_references, explain_faults
+from splitbrain.harness.report.bug.wording import describe_promise, explain_faults, rephrase
 from splitbrain.harness.report.evidence import describe_evidence
 from splitbrain.harness.stored_runs.run import load_results
-from splitbrain.harness.timeline.faults import read_fault_rows
+from splitbrain.harness.timeline.faults import build_fault_entries, read_fault_rows
 from splitbrain.harness.workloads import WORKLOADS
 
 RECORDED = Path(__file__).parents[1] / "nemesis" / "recorded_runs"
@@ -81,4 +82,21 @@ def test_no_fault_is_described_with_raw_fields(results):
 )
 def test_references_to_the_run_and_its_options_are_dropped(message, reference):
     assert reference in message
-    assert reference not in drop_references(message, "timeline.txt")
+    assert reference not in rephrase(message, "timeline.txt")
+
+
+def test_the_shorthand_of_faults_is_still_recognized():
+    runs = [path.parent for path in RECORDED.glob("*/results.json")]
+    entries = [span.entry for run in runs for span in build_fault_entries(run, load_results(run))]
+    of_disks = [entry for entry in entries if entry.text.startswith("disk")]
+    assert {entry.kind for entry in of_disks} == {"fault", "heal"}
+    for entry in of_disks:
+        assert rephrase(str(entry), "timeline.txt") != str(entry)
+
+
+def test_the_shorthand_of_counterexamples_is_still_recognized():
+    write = Operation(f="write", key=0, value=1, process=0, call_time=0, return_time=1)
+    read = Operation(f="read", key=1, result=1, process=0, call_time=2, return_time=3)
+    result = check([write, read], "register")
+    for message in (result.reason, result.violation.table()):
+        assert rephrase(message, "timeline.txt") != message

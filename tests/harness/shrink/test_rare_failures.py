@@ -138,3 +138,14 @@ def test_a_shrunk_run_shows_replays_and_exports_the_rare_failure(environment, li
     exported = runpy.run_path(tmp_path / "test_rare.py")
     (function,) = (value for name, value in exported.items() if name.startswith("test_"))
     assert function.pytestmark[0].kwargs["look_for"] == LOST_WRITE
+
+
+@pytest.mark.slow
+def test_an_exported_history_has_the_wanted_violation_and_not_the_first(tmp_path):
+    run = run_case(
+        define_case(**OPTIONS | {"time_limit": 30}, env="local", scenario=STEPS, look_for=LOST_WRITE), tmp_path
+    )
+    run_command(tmp_path, "export", run.directory, "--system", ADAPTER, "--pytest", "test_lost.py")
+    window = runpy.run_path(tmp_path / "test_lost.py")["WINDOW"]
+    written = {event.value for event in run.events if event.f == "write"}
+    assert {op.result for op in window} <= {None, *written}  # the first violation is a read of garbage
