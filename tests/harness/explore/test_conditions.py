@@ -42,7 +42,7 @@ def test_an_episode_begins_after_an_update_however_late_that_is():
     assert done.results.faults[0].begin > 14
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_cluster_that_stops_accepting_updates_does_not_pass():
     done = run(nemesis="explore:elections,-kill", tuning="writes=early", rate=10, time_limit=60)
     assert done.results.faults

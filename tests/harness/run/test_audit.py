@@ -562,7 +562,7 @@ CRASHED_FIRST_START = {"nodes": 2, "onset": "lost-identity", "scenario": FIRST_S
 
 
 @pytest.mark.local
-@pytest.mark.parametrize("ailment", sweep(["deaf", "read-only"]))
+@pytest.mark.parametrize("ailment", sweep(["read-only", "deaf"]))
 def test_a_node_must_serve_after_a_crash_in_its_first_start(run_store, ailment):
     run = run_store(ailment=ailment, **CRASHED_FIRST_START)
     assert_struck(run, ailment)
@@ -578,6 +578,7 @@ def test_a_follower_need_not_take_updates_after_a_crash_in_its_first_start(run_s
     run.assert_valid()
 
 
+@pytest.mark.slow
 @pytest.mark.local
 def test_a_node_that_is_read_only_after_losing_a_file_of_its_first_start_has_not_recovered(run_store):
     steps = ["wait up to 20s for the first update", "start disk:lose on n1", "stop disk"]
