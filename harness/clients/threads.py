@@ -210,9 +210,8 @@ _GC_THRESHOLD = 700
 _MIN_BLOCKING_CALLS = 3
 """How many calls must block before a method counts as blocking. A single slow call may be due to machine load."""
 
-_CLEAN_UP_S = 0.2
-_MAX_CANCELLATIONS = 5
-"""The clean-up of a task may hang too. It is then cancelled again, and in the end abandoned."""
+_MAX_CANCELLATIONS = 10
+"""A task that waits during its clean-up is cancelled again at once, or it might still print after the verdict."""
 
 
 class ClientThread:
@@ -308,7 +307,7 @@ def _cancel_tasks(loop: asyncio.AbstractEventLoop) -> None:
         for task in tasks:
             task.cancel()
         with suppress(BaseException):  # whatever the tasks raise
-            loop.run_until_complete(asyncio.wait(tasks, timeout=_CLEAN_UP_S))
+            loop.run_until_complete(asyncio.sleep(0))
 
 
 async def _await_safely(call: Callable[[], Awaitable[Any]]) -> Any:  # noqa: ANN401 - whatever the client returns
