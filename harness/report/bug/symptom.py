@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History, Key, Operation
 from splitbrain.checkers.models.properties import EVENTUAL
-from splitbrain.checkers.result import Verdict
+from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.checks.node_exits import ExitRow
 from splitbrain.harness.checks.outcome import LivenessViolation
 from splitbrain.harness.checks.recovery import MISSING_DATA_RULE
@@ -195,14 +195,10 @@ class Symptoms:
     # -- wrong answers
 
     def _describe_wrong_answer(self, restart: Restart) -> Symptom:
-        """Return the symptom of the first key of the counterexample on which the saved data can be wrong."""
+        """Return the symptom of the first suspected key on which the saved data can be wrong."""
         doubtful = None
-        window = {(call.process, call.call_time) for call in self._violation.window}
-        for key, operations in self._by_key.items():
-            history = KeyHistory(key, operations, restart.crash.time * 1e9, restart.latest_s * 1e9)
-            cited = [op for op in operations if not window or (op.process, op.call_time) in window]
-            if not cited:
-                continue
+        for key, cited in self._list_suspects():
+            history = KeyHistory(key, self._by_key[key], restart.crash.time * 1e9, restart.latest_s * 1e9)
             later = [op for op in cited if (op.return_time or math.inf) > history.earliest_ns]
             question = choose_question(self._workload, history) or self._repeat_last(history, later)
             if question is None:
@@ -212,6 +208,21 @@ class Symptoms:
                 return self._add_control(symptom, history)
             doubtful = doubtful or symptom
         return doubtful or self._give_up("this script cannot tell which answers would be wrong")
+
+    def _list_suspects(self) -> Iterator[tuple[Key, Sequence[Operation]]]:
+        """Yield the keys that show the failure, each with the operations that do. The counterexample comes first."""
+        window = {(call.process, call.call_time) for call in self._violation.window}
+        for key, operations in self._by_key.items():
+            if cited := [op for op in operations if not window or (op.process, op.call_time) in window]:
+                yield key, cited
+
+        # Final reads judge all keys at once, so the counterexample may well be a key that is newer than the crash.
+        if self._workload.consistency == EVENTUAL:
+            for key, operations in self._by_key.items():
+                result = self._check_part(operations)
+                violation = None if result is None else result.violation
+                if violation is not None and violation.anomaly == self._violation.rule:
+                    yield key, violation.window
 
     def _add_control(self, symptom: Symptom, suspect: KeyHistory) -> Symptom:
         """Also ask about a key that was written only before the crash, and that all later reads found intact."""
@@ -240,8 +251,10 @@ class Symptoms:
             symptom = symptom._replace(settle_s=_DELAY_S)
         answers = list(list_answers(question.call, later))
         if self._workload.consistency == EVENTUAL:
+            updates = [op for op in later if op.f not in self._workload.reads]
+            may_be_saved = all((op.call_time or 0) <= history.latest_ns for op in updates)
             have_diverged = len({repr(answer.value) for answer in answers}) > 1
-            must_agree = have_diverged and restart.is_simultaneous and question.call.form == "value"
+            must_agree = have_diverged and may_be_saved and restart.is_simultaneous and question.call.form == "value"
             symptom = symptom._replace(settle_s=self._system.convergence_s, must_agree=must_agree)
 
         # The run's own reads may also reflect the updates since the crash.
@@ -279,11 +292,14 @@ class Symptoms:
         return Question(call, Expectation(none_of=[last.result]))
 
     def _is_invalid(self, operations: Sequence[Operation]) -> bool:
+        result = self._check_part(operations)
+        return result is not None and result.verdict is Verdict.INVALID
+
+    def _check_part(self, operations: Sequence[Operation]) -> Result | None:
         try:
-            result = self._workload.check(History.of_operations(operations), Budget(seconds=_CHECK_LIMIT_S))
+            return self._workload.check(History.of_operations(operations), Budget(seconds=_CHECK_LIMIT_S))
         except Exception:  # noqa: BLE001 - a custom check may need the whole history
-            return False
-        return result.verdict is Verdict.INVALID
+            return None
 
 
 def _drop_cut_word(text: str) -> str:

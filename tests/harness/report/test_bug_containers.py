@@ -19,6 +19,8 @@ pytestmark = pytest.mark.docker
 ADAPTER = Path(restarted_store.__file__)
 SERVER = ADAPTER.with_name("restarted_server.py")
 COMPOSE = ("--compose", "compose.yml")
+LOST_WRITE = ("--signature", "lost write")
+"""A write that is interrupted after the crash may also leave the replicas apart."""
 RESTART = ["wait up to 30s for an update", "wait 1s", "start kill on all", "stop kill", "wait 2s"]
 PASSWORD = 'co$rrect-"horse"-${HOME}&\\staple'
 SECRETS = {"DB_PASSWORD": PASSWORD, "API_TOKEN": "zq8Lw3vNc7Rt", "REQUIREPASS": "hunter2hunter2"}
@@ -98,8 +100,8 @@ def fail(directory, system, options="", steps=RESTART):
     assert done.returncode == 1, done.stdout + done.stderr
 
 
-def export(directory, system, name="report"):
-    done = run(directory, "export", "run", *system, "--bug-report", name, "--json", "--verify")
+def export(directory, system, name="report", options=()):
+    done = run(directory, "export", "run", *system, *options, "--bug-report", name, "--json", "--verify")
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)["outcome"] == "not tried"
     return directory / name
@@ -167,7 +169,7 @@ def test_each_node_is_asked_at_its_own_port(tmp_path, image):
     section = {"nodes": ["a", "b"], "port": {"a": 7001, "b": 7002}, "client": ["python3", "client.py"]}
     write_project(tmp_path, services, section)
     fail(tmp_path, COMPOSE, "--workload eventual-register")  # nothing is replicated
-    finish(start(export(tmp_path, COMPOSE)), 1)
+    finish(start(export(tmp_path, COMPOSE, options=LOST_WRITE)), 1)
 
     for file in tmp_path.glob("run/*/crash-*"):
         file.unlink()
@@ -183,7 +185,7 @@ def test_replicas_of_a_built_image_are_asked_through_the_adapter(tmp_path, image
     write_project(tmp_path, {"kv": {"build": "."}}, {"nodes": ["kv"], "port": 7000})
     system = ("--system", "own.py:Own")
     fail(tmp_path, system, "--nodes 3 --workload eventual-register")
-    report = export(tmp_path, system)
+    report = export(tmp_path, system, options=LOST_WRITE)
     assert "kv-3: read(" in finish(start(report), 1)
 
     built = json.loads((report / "compose.json").read_text())["services"]["kv-1"]["image"]

@@ -220,8 +220,27 @@ def test_every_node_is_asked_and_peers_that_did_not_crash_have_their_final_data(
     system = subclass(tmp_path, "convergence_s = 0.5")
     options = "--nodes 3 --tuning bug=replica --workload eventual-register --preload 300 --recovery-timeout 3"
     fail(tmp_path, options, steps, system)
-    assert "n3" in assert_reproduced(tmp_path, system=system)
+    assert "n3" in assert_reproduced(tmp_path, "--signature", "lost write", system=system)
     assert sorted(path.parent.name for path in tmp_path.glob("report/*/final.tar.gz")) == ["n1", "n2"]
+
+
+@pytest.mark.slow
+def test_a_counterexample_that_is_newer_than_the_crash_gives_way_to_an_older_key(tmp_path):
+    system = subclass(tmp_path, "convergence_s = 0.5\n    def client(self, node, nodes): return Client(node, [node])")
+    steps = [*restart(), *WRITES]
+    fail(tmp_path, "--nodes 2 --tuning bug=replica --workload eventual-register --recovery-timeout 3", steps, system)
+    events = list(map(json.loads, (tmp_path / "run" / "history.jsonl").read_text().splitlines()))
+    newest_key = max(event["key"] for event in events if event["f"] == "write" and event["type"] == "ok")
+    calls = [event for event in events if event["type"] == "invoke" and event.get("key") == newest_key]
+
+    path = tmp_path / "run" / "results.json"
+    results = json.loads(path.read_text())
+    violation = results["checks"]["linearizable"]["violation"]
+    template = violation["window"][-1]
+    violation["window"] = [template | {"process": call["process"], "call_time": call["time"]} for call in calls]
+    violation["rule"] = "lost write"
+    path.write_text(json.dumps(results))
+    assert f"read({newest_key})" not in assert_reproduced(tmp_path, system=system)
 
 
 @pytest.mark.slow
