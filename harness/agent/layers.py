@@ -34,6 +34,7 @@ CLOCK = "clock"
 LAUNCHER = ".layers/launch"
 """The program, relative to the node's directory, that runs its arguments under the layers."""
 
+_EXIT_DELAY_S = 1.0
 _DEADLINE_S = 10.0
 _CLOCK_ERROR_NS = 1000
 """Clock readings are exact, apart from the rounding of gettimeofday(2)."""
@@ -78,6 +79,8 @@ class _Daemon:
         try:
             return layer_rpc.call(self.socket, verb, **arguments)
         except OSError as error:
+            with suppress(ProcessError):  # a dying process closes its sockets before it can be seen to have exited
+                self._wait_for_exit(_EXIT_DELAY_S)
             self._require_running()
             failure = f"the daemon of the {self._name} failed: {error}"
             self._failure_file.write_text(failure, encoding="utf-8")
@@ -87,8 +90,11 @@ class _Daemon:
         """Ask the daemon to exit, and kill it if it does not."""
         with suppress(ProcessError, OSError):
             layer_rpc.call(self.socket, "stop", **arguments)
-            wait_until("it did not exit", lambda: self.process.state() is None, _DEADLINE_S, self.process.watch())
+            self._wait_for_exit(_DEADLINE_S)
         self.process.kill(_DEADLINE_S)
+
+    def _wait_for_exit(self, limit_s: float) -> None:
+        wait_until("it did not exit", lambda: self.process.state() is None, limit_s, self.process.watch())
 
     def _require_running(self) -> None:
         if self.process.state() is None:
