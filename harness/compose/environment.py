@@ -148,6 +148,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def _require_images(self) -> dict[str, str]:
         images = await ensure_images(self._engine, self.say, self._project)
+        self.warnings.include(self._project.warnings)  # the builds may have added some
         if (upgrade := self._system.upgrade_image) is not None:
             images[upgrade] = await require_image(self._engine, self.say, upgrade)
         for image in {*images.values()}:

@@ -26,6 +26,7 @@ from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.resources import LABEL, remove_container
 from splitbrain.harness.environments.real.tasks import report_progress
 from splitbrain.harness.errors import UsageError
+from splitbrain.harness.safety.escape import short
 
 if TYPE_CHECKING:
     from docker import DockerClient
@@ -36,14 +37,6 @@ _BUILT_VARIABLE = "SPLITBRAIN_BUILT_IMAGES"
 _BUILD_TIMEOUT_S = 3600.0
 _KEPT_DAYS = 7
 
-_IMAGE_REFERENCE = r"(?im)(^[ \t]*FROM\s+(?:--\S+\s+)*|[-,=]from=)([^\s,]+)"
-"""What precedes an image, and the image: `FROM --platform=linux base`, `--from=base` or `--mount=ro,from=base`."""
-_STAGE_NAME = r"(?im)^[ \t]*FROM\s.*\sAS\s+(\S+)"
-"""`builder` in `FROM golang AS builder`."""
-_ARGUMENT_LINE = r"(?im)^[ \t]*ARG\s+(.*)"
-"""`BASE=debian TAG` in `ARG BASE=debian TAG`."""
-_ARGUMENT_USE = r"\$\{?(\w+)(?::?-([^}]*)\}|\})?"
-"""The name and any default in `$TAG`, `${TAG}` and `${TAG:-latest}`."""
 _BUILD_CONTAINER = r"(?m)^ ---> Running in ([0-9a-f]{12})$"
 """The container of a step in the output of a build without BuildKit, as in ` ---> Running in 4f2a9c0e71bd`."""
 
@@ -51,8 +44,9 @@ _BUILD_CONTAINER = r"(?m)^ ---> Running in ([0-9a-f]{12})$"
 async def ensure_images(engine: DockerEngine, say: Callable[[str], None], project: Project) -> dict[str, str]:
     """Return the id of each service's image, after building or pulling it if necessary. Raises `UsageError`."""
     services = project.services
+    platform = await engine.call("ask for the platform", _read_platform)
     with TemporaryDirectory(prefix="splitbrain-") as scratch:
-        plan = _BuildPlan(project, Path(scratch))
+        plan = _BuildPlan(project, Path(scratch), platform)
         tags = {name: plan.add(name) for name, service in services.items() if "build" in service}
         built = await _build_once(engine, say, project, plan.builds)
 
@@ -108,7 +102,7 @@ def _inspect_images(client: DockerClient, project: Project) -> dict[str, LocalIm
 
 def _normalize(image: str) -> str:
     """Return the same name for all spellings of an image, such as `redis` and `docker.io/library/redis:latest`."""
-    image = image.removeprefix("docker.io/").removeprefix("library/")
+    image = image.removeprefix("index.docker.io/").removeprefix("docker.io/").removeprefix("library/")
     has_tag = ":" in image.rpartition("/")[2]  # an earlier colon precedes the port of a registry
     return image if has_tag else f"{image}:latest"
 
@@ -120,10 +114,12 @@ class _BuildPlan:
     So the build uses a copy of the Dockerfile, in `scratch`, that names our tag instead.
     """
 
-    def __init__(self, project: Project, scratch: Path) -> None:
+    def __init__(self, project: Project, scratch: Path, platform: str = "linux/amd64") -> None:
+        """`platform` is that of the engine."""
         self.builds: dict[str, Model] = {}
         self._project = project
         self._scratch = scratch
+        self._platform = platform
 
     def add(self, name: str, dependents: tuple[str, ...] = ()) -> str:
         """Add the build of the service, and return its tag. `dependents` are the tags that wait for this one."""
@@ -151,22 +147,54 @@ class _BuildPlan:
 
     def _rebase_dockerfile(self, name: str, build: Model, dependents: tuple[str, ...]) -> None:
         """Add the builds that the Dockerfile refers to, and name our tags in a copy of it."""
-        rebase = partial(self._rebase, dependents=dependents)
         if "dockerfile_inline" in build:
-            build["dockerfile_inline"] = _replace_images(build["dockerfile_inline"], build, rebase)
+            build["dockerfile_inline"] = self._rebase_text(name, build["dockerfile_inline"], dependents)
             return
         file = Path(build["context"], build.get("dockerfile", "Dockerfile"))
         if not os.path.isfile(file):  # the context may be a URL
+            if not os.path.isabs(build["context"]):
+                self._warn_of_unread(name, "it is not on this machine")
             return
 
-        text = file.read_bytes().decode("latin-1")  # this keeps every byte, whatever the real encoding is
-        rebased = _replace_images(text, build, rebase)
+        text = file.read_bytes().decode(
+            errors="surrogateescape"
+        )  # this keeps every byte, whatever the real encoding is
+        rebased = self._rebase_text(name, text, dependents)
         if rebased != text:
             copy = self._scratch / f"{name}.Dockerfile"
-            copy.write_bytes(rebased.encode("latin-1"))
+            copy.write_bytes(rebased.encode(errors="surrogateescape"))
             with suppress(FileNotFoundError):
                 shutil.copyfile(f"{file}.dockerignore", f"{copy}.dockerignore")
             build["dockerfile"] = str(copy)
+
+    def _rebase_text(self, name: str, text: str, dependents: tuple[str, ...]) -> str:
+        """Return the text of the service's Dockerfile with our tags."""
+        if not self._has_other_builds(name):
+            return text
+        try:
+            from splitbrain.harness.compose.dockerfile import replace_images
+        except ModuleNotFoundError as error:
+            raise UsageError(f"reading Dockerfiles needs {error.name}: install splitbrain's extra `docker`") from None
+
+        service = self._project.all_services[name]
+        target = service.get("platform") or os.environ.get("DOCKER_DEFAULT_PLATFORM") or self._platform
+        predefined = _describe_platform("BUILD", self._platform) | _describe_platform("TARGET", target)
+        try:
+            return replace_images(text, service["build"], predefined, partial(self._rebase, dependents=dependents))
+        except ValueError as error:  # the builder may still accept it, since `# syntax` can select another language
+            self._warn_of_unread(name, short(str(error), 200))
+            return text
+
+    def _has_other_builds(self, name: str) -> bool:
+        """Return whether the project builds an image on which that of the service could be based."""
+        services = self._project.all_services
+        return any(other["build"] != services[name]["build"] for other in services.values() if "build" in other)
+
+    def _warn_of_unread(self, name: str, reason: str) -> None:
+        if self._has_other_builds(name):
+            problem = f"the Dockerfile of {name} cannot be read ({reason})"
+            advice = "if it names another service's image, run `docker compose build` first, or an old one is tested"
+            self._project.warnings.add("project", f"{problem}; {advice}")
 
     def _rebase(self, image: str, dependents: tuple[str, ...]) -> str | None:
         """If another service builds the image, even in an inactive profile, add that build and return our tag."""
@@ -184,43 +212,16 @@ class _BuildPlan:
         return None
 
 
-def _replace_images(dockerfile: str, build: Model, rebase: Callable[[str], str | None]) -> str:
-    """Replace the images after `FROM` and `--from` for which `rebase` has a tag, also if arguments spell them."""
-    arguments = _read_arguments(dockerfile, build.get("args", {}))
-    stages = re.findall(_STAGE_NAME, dockerfile)
-
-    def replace(match: re.Match[str]) -> str:
-        prefix, reference = match.groups()
-        image = _expand(reference, arguments)
-        # In `FROM base AS base`, the first `base` is an image, although a stage has that name.
-        defines_stage = re.match(rf"(?i)\s+AS\s+{re.escape(image)}\s", dockerfile[match.end() :])
-        is_stage = image in stages and not defines_stage
-        if is_stage or image in build.get("additional_contexts", ()):
-            return match[0]
-        return f"{prefix}{rebase(image) or reference}"
-
-    return re.sub(_IMAGE_REFERENCE, replace, dockerfile)
+def _read_platform(client: DockerClient) -> str:
+    version = client.version()
+    return f"{version['Os']}/{version['Arch']}"
 
 
-def _read_arguments(dockerfile: str, given: Mapping[str, str]) -> dict[str, str]:
-    """Return the value of each `ARG`: the given one, or else the default in its first declaration."""
-    arguments: dict[str, str] = {}
-    for line in re.findall(_ARGUMENT_LINE, dockerfile):
-        for declaration in line.split():
-            name, _, default = declaration.partition("=")
-            if name not in arguments:
-                arguments[name] = given.get(name) or _expand(default, arguments)
-    return arguments
-
-
-def _expand(word: str, arguments: Mapping[str, str]) -> str:
-    """Return a word of a Dockerfile without its quotes, and with the values of its arguments."""
-
-    def substitute(use: re.Match[str]) -> str:
-        name, default = use.groups()
-        return arguments.get(name) or default or ""
-
-    return re.sub(_ARGUMENT_USE, substitute, word.strip("\"'"))
+def _describe_platform(role: str, platform: str) -> dict[str, str]:
+    """Return the arguments that the builder defines for a platform such as `linux/arm/v7`."""
+    system, _, processor = platform.partition("/")
+    architecture, _, variant = processor.partition("/")
+    return {f"{role}PLATFORM": platform, f"{role}OS": system, f"{role}ARCH": architecture, f"{role}VARIANT": variant}
 
 
 def _describe_build(service: Model) -> Model:
