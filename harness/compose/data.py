@@ -46,9 +46,10 @@ class NodeData:
             await self._copy(first_node, copy)
 
     async def fill(self, node: Node, container: str) -> None:
-        """Just before the node's first start, complete its data, and save a copy for `restore`."""
-        await self._copy_origins(node)
-        await self._hand_over_empty_directories(node, container)
+        """Before the node's first start, complete its data, and save a copy for `restore`, anew with each call."""
+        if node not in self._filled:
+            await self._copy_origins(node)
+            await self._hand_over_empty_directories(node, container)
         await self._run_beside(node, "sh", "-c", f'cp -aT "$0" {_INITIAL} && touch {_FILLED}', _root(node))
         self._filled.add(node)
 

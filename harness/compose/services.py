@@ -37,7 +37,7 @@ def describe_node(
     node.get("deploy", {}).pop("restart_policy", None)
     _convert_cpus_to_quota(node)
     if launcher is not None:
-        _prepend_launcher(node, image, launcher)
+        prepend_launcher(node, image, launcher)
         node["pid"] = f"container:{agent}"
     return node
 
@@ -51,7 +51,7 @@ def _convert_cpus_to_quota(node: Model) -> None:
         node["cpu_quota"] = int(cpus * PERIOD_US)
 
 
-def _prepend_launcher(node: Model, image: Model, launcher: str) -> None:
+def prepend_launcher(node: Model, image: Model, launcher: str) -> None:
     """Let the launcher start whatever the container would have started."""
     entrypoint = node.get("entrypoint")
     if entrypoint is None:
