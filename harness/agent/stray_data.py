@@ -104,6 +104,7 @@ class StrayData:
         self._root_resources = ExitStack()
         self._lock = threading.Lock()
         self._follower = ExitStack()
+        self._created_ns = time.clock_gettime_ns(_CLOCK_OF_FILES)
 
     def mark(self, named: Sequence[str], private: str | None, logs: Sequence[str]) -> None:
         """Note the time, and the places where the running node may write.
@@ -169,6 +170,24 @@ class StrayData:
             self._read_events()
             self._compare_contents()
         return sorted(self._found)
+
+    def list_written(self, candidates: Sequence[str]) -> dict[str, list[str]]:
+        """After `mark`, return the fields of `WrittenFiles`. Unlike `watch`, this includes the node's first start."""
+        changed = {
+            path
+            for place in self._places
+            for path, _, status in self._walk(place)
+            if status.st_mtime_ns >= self._created_ns
+        }
+        opened: set[str] = set()
+        directories: set[str] = set()
+        candidates = list(filter(self._may_be_data, candidates))
+        for pid in self._find_pids():
+            with suppress(OSError), _act_as_owner(pid):
+                opened |= list_written_files(pid) | list_mapped_files(pid)
+                directories.update(path for path in candidates if os.path.isdir(f"/proc/{pid}/root{path}"))
+        fields = {"changed": changed, "open": opened & changed, "directories": directories}
+        return {name: sorted(filter(str.isprintable, paths)) for name, paths in fields.items()}
 
     def close(self) -> None:
         """Stop watching, and release all descriptors."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from inspect import Parameter
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from click.exceptions import Exit
 
@@ -26,10 +27,14 @@ from splitbrain.harness.errors import INVALID, UNKNOWN, VALID, EnvironmentFailur
 from splitbrain.harness.run.environment import choose, create_environment, require_possible, why_unavailable
 from splitbrain.harness.run.launch import ignore_proxies, settle_timeouts
 from splitbrain.harness.run.wrapper import unwrap
-from splitbrain.harness.smoke_test.runner import Finding, StepOutcome, run_smoke_test
-from splitbrain.harness.store import CLIENT_LOG, HISTORY, RunDirectory
+from splitbrain.harness.smoke_test.runner import STEPS, Finding, StepOutcome, run_smoke_test
+from splitbrain.harness.store import CLIENT_LOG, HELPER_LOGS, HISTORY, RunDirectory
 from splitbrain.harness.systems import SYSTEMS, choose_system
 from splitbrain.harness.systems.base import System, has_built_in_nodes
+from splitbrain.harness.systems.support import declares, find_client_command
+
+if TYPE_CHECKING:
+    from splitbrain.harness.smoke_test.project import Section
 
 _EXCLUDED_OPTIONS = (
     *("system", "mutant", "nemesis", "concurrency", "rate"),
@@ -40,6 +45,15 @@ _NODES = 3
 _CLIENTS = 6
 """Enough clients that several write to the same key."""
 _NAME_WIDTH = 10
+
+
+class _Outcome(NamedTuple):
+    """What a smoke test has found."""
+
+    findings: Sequence[Finding]
+    kept: dict[Path, str]
+    """If a step failed, the copies of the logs and the history."""
+    section: Section | None
 
 
 def _select_shared_parameters() -> Mapping[str, Parameter]:
@@ -66,6 +80,8 @@ def try_command(
 ) -> None:
     """Smoke-test a system adapter: check that its nodes start, serve clients, and can have faults injected.
 
+    With --compose, also print the complete section x-splitbrain. For that, the file needs only the key `nodes`.
+
     Exits with 0 if all steps pass, 1 if a step fails, 2 if a step was skipped.
     """
     if (system := choose_system(system, compose)) is None:
@@ -78,44 +94,70 @@ def try_command(
     test_options = Options(
         **{**options, "env": environment, "system": system, "nemesis": "none", "concurrency": _CLIENTS}
     )
-    test = define(test_options, seed=1, given=given.keys() & {"nodes"}, say=terminal.say)
-    require_possible(test)
+    obstacle = _find_client_obstacle(system_class, options["client"])
+    test = define(test_options, seed=1, given=given.keys() & {"nodes"}, say=terminal.say, asks_client=not obstacle)
+    require_possible(test, is_survey=bool(test.fixed_nodes))
     clean_up_dead_runs(terminal)
     enter_namespace(environment)
     ignore_proxies()
     if not json:
-        terminal.lines(
-            [f"{system_class.name} with {len(test.nodes)} nodes, {test.workload}, environment {environment}"]
-        )
+        workload = "no client" if obstacle else test.workload
+        terminal.lines([f"{system_class.name} with {len(test.nodes)} nodes, {workload}, environment {environment}"])
 
     def print_finding(finding: Finding) -> None:
         if not json:
             mark = f"{finding.outcome.label}: "
             terminal.lines([f"{finding.step:{_NAME_WIDTH}} {mark}{finding.sentence}"])
 
-    findings, kept = _run_in_scratch_directory(test, terminal, print_finding)
-    history = kept.pop(Path(HISTORY), None)
-    logs = list(kept.values())
-    code = _choose_exit_code(findings)
-    if json:
-        is_right = code == VALID
-        terminal.document(
-            {"system": system_class.name, "right": is_right, "steps": findings, "logs": logs, "history": history}
-        )
-    else:
-        shared = {name: getattr(test_options, name) for name in (*options, "system")}
-        words = options_table.to_arguments(shared | {"nodes": len(test.nodes)})
-        terminal.lines([f"{'log':{_NAME_WIDTH}} {log}" for log in logs])
-        if history:
-            terminal.lines([f"{'history':{_NAME_WIDTH}} {history}"])
-        terminal.lines([_format_conclusion(findings, shlex.join(["splitbrain", "run", *words]))])
-    raise Exit(code)
+    outcome = _run_in_scratch_directory(test, obstacle, terminal, print_finding)
+    shared = {name: getattr(test_options, name) for name in (*options, "system")}
+    words = options_table.to_arguments(shared | {"nodes": len(test.nodes)})
+    _print_outcome(outcome, system_class.name, shlex.join(["splitbrain", "run", *words]), terminal)
+    raise Exit(_choose_exit_code(outcome.findings))
+
+
+def _find_client_obstacle(system: type[System], client: str | None) -> str | None:
+    """Return why no client can be tried with a Compose project yet; None if one can, or if it is another system."""
+    if not system.list_fixed_nodes():
+        return None
+    command = find_client_command(system, client)
+    if command is None and not declares(system, "client"):
+        return "there is no `client` yet; `splitbrain init --compose FILE` writes one to complete"
+    if command is not None and not client:  # one that `--client` names must exist
+        try:
+            command.require_program()
+        except UsageError as error:
+            return str(error)
+    if not declares(system, "port"):
+        return "it needs `port` in the section; add that, and try again"
+    return None
+
+
+def _print_outcome(outcome: _Outcome, system: str, run: str, terminal: Terminal) -> None:
+    """Print what follows the steps. `run` is the command that tests the system with faults."""
+    findings, kept, section = outcome
+    history = kept.get(Path(HISTORY))
+    logs = [copy for copy in kept.values() if copy != history]
+    if terminal.json:
+        is_right = _choose_exit_code(findings) == VALID
+        document = {"system": system, "right": is_right, "steps": findings, "logs": logs, "history": history}
+        if section:
+            document["section"] = section.text
+        terminal.document(document)
+        return
+
+    terminal.lines([f"{'log':{_NAME_WIDTH}} {log}" for log in logs])
+    if history:
+        terminal.lines([f"{'history':{_NAME_WIDTH}} {history}"])
+    if section and section.has_additions:
+        heading = f"replace the section in {os.path.relpath(section.file)} with this one:"
+        terminal.lines([heading, "", *section.text.split("\n")])
+    terminal.lines([_format_conclusion(findings, run)])
 
 
 def _run_in_scratch_directory(
-    test: Test, terminal: Terminal, on_result: Callable[[Finding], None]
-) -> tuple[Sequence[Finding], dict[Path, str]]:
-    """Run the smoke test. Return its findings and, if a step failed, the copies of the logs and the history."""
+    test: Test, client_obstacle: str | None, terminal: Terminal, on_result: Callable[[Finding], None]
+) -> _Outcome:
     system_class = test.system_class
     adapter = test.new_system()
     test = settle_timeouts(test, adapter)
@@ -123,18 +165,24 @@ def _run_in_scratch_directory(
         terminal.say(f"{system_class.name}.{name} means nothing to splitbrain; did you mean `{meant}`?")
     with TemporaryDirectory(prefix="splitbrain-try-") as scratch:
         directory = RunDirectory(Path(scratch), Path(scratch))
-        # The step `data` can see into a service's container only beside the disk layer.
         environment = create_environment(test, adapter, directory.path, terminal.say, bool(test.fixed_nodes))
         logs = [Path(node, Path(log).name) for node in test.nodes for log in (*adapter.logs, CLIENT_LOG)]
         files = [*logs, Path(HISTORY)]
+        survey = None
+        if test.fixed_nodes:
+            from splitbrain.harness.smoke_test.project import Survey
+
+            survey = Survey(environment, adapter, client_obstacle)
+        steps = survey.list_steps() if survey else STEPS
         try:
-            findings = run_smoke_test(test, environment, adapter, directory, on_result)
+            findings = run_smoke_test(test, environment, adapter, directory, on_result, steps)
         except EnvironmentFailure:
             for log in _keep_files(directory.path, files).values():
                 terminal.say(f"log: {log}")
             raise
         has_failed = _choose_exit_code(findings) == INVALID
-        return findings, _keep_files(directory.path, files) if has_failed else {}
+        kept = _keep_files(directory.path, files) if has_failed else {}
+        return _Outcome(findings, kept, survey.complete_section() if survey else None)
 
 
 def _find_misspelled_names(system: type[System]) -> dict[str, str]:
@@ -148,8 +196,9 @@ def _find_misspelled_names(system: type[System]) -> dict[str, str]:
 
 
 def _keep_files(scratch: Path, files: Sequence[Path]) -> dict[Path, str]:
-    """Copy those of the files that exist to a new temporary directory, which stays. Return the path of each copy."""
+    """Copy the existing files and any helpers' logs to a temporary directory, which stays. Return each copy's path."""
     existing = [file for file in files if (scratch / file).is_file()]
+    existing += sorted(log.relative_to(scratch) for log in (scratch / HELPER_LOGS).glob("*"))
     if Path(HISTORY) in existing and not (scratch / HISTORY).stat().st_size:
         existing.remove(Path(HISTORY))
     if not existing:

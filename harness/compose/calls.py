@@ -92,31 +92,45 @@ def run_in_container(client: DockerClient, name: str, command: Sequence[str]) ->
     return output.decode(errors="replace")
 
 
+def list_commands(client: DockerClient, name: str) -> list[str]:
+    """Return the command line of each process in the container, beginning with its first process."""
+    first_pid = str(containers.inspect_state(client, name).pid)
+    table = client.api.top(name)
+    pid_column = table["Titles"].index("PID")
+    rows = sorted(table["Processes"] or (), key=lambda row: row[pid_column] != first_pid)
+    return [row[-1] for row in rows if not row[-1].endswith("<defunct>")]
+
+
 def list_neighbours(client: DockerClient, name: str, agent: str) -> list[str]:
-    """Return the addresses in the container's ARP table, which outlasts its connections. Raises OSError.
+    """Return the addresses in the container's ARP table, which outlasts its connections. Raises OSError."""
+    rows = run_in_network(client, name, agent, ["cat", "/proc/net/arp"]).splitlines()[1:]
+    return [row.split()[0] for row in rows]
+
+
+def run_in_network(client: DockerClient, name: str, agent: str, command: Sequence[str]) -> str:
+    """Return the output of a command in the container's network; nothing if the container is down. Raises OSError.
 
     Its own image may have no tools, so a container with the image of `agent` joins its network.
     """
     if containers.inspect_state(client, name).pid is None:
-        return []
+        return ""
     details = client.api.inspect_container(agent)
-    reader = f"{agent}-neighbours-{secrets.token_hex(4)}"
+    reader = f"{agent}-reader-{secrets.token_hex(4)}"
     client.containers.create(
         details["Image"],
-        ["cat", "/proc/net/arp"],
+        list(command),
         name=reader,
         labels=details["Config"]["Labels"],
         network_mode=f"container:{name}",
         cap_drop=["ALL"],
     )
     try:
-        status, table, errors = containers.run_to_completion(client, reader, scale_to_load(_READ_TIMEOUT_S))
+        status, output, errors = containers.run_to_completion(client, reader, scale_to_load(_READ_TIMEOUT_S))
     finally:
         resources.remove_container(client, reader)
     if status != 0:
         raise OSError(errors or f"not finished within {_READ_TIMEOUT_S:g} s")
-    _heading, *rows = table.splitlines()
-    return [row.split()[0] for row in rows]
+    return output
 
 
 class Copy(NamedTuple):

@@ -7,11 +7,12 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path, PurePosixPath
+from typing import NamedTuple
 
 from splitbrain.harness.compose import calls
+from splitbrain.harness.compose.draft import format_list
 from splitbrain.harness.compose.mounts import Storage, locate_in_source
 from splitbrain.harness.compose.project import SECTION
-from splitbrain.harness.compose.section import format_list
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.environments.docker.engine import DockerEngine
 from splitbrain.harness.environments.docker.resources import VOLUME
@@ -23,6 +24,19 @@ _INITIAL = f"{VOLUME}/.initial"
 """A copy of a node's data from before its first start."""
 _FILLED = f"{VOLUME}/.filled"
 """An empty file, whose time is that of the copy. Anything newer was written by the node."""
+OWN_VOLUME_HINT = "if each node is meant to have its own, as on separate hosts, give each its own volume in `volumes`"
+
+
+class DataAdvice(NamedTuple):
+    """How disk faults can reach all data."""
+
+    sentence: str
+    data: Sequence[str] = ()
+    """The directories to add to the key `data`."""
+    copied: Sequence[str] = ()
+    """Those to add to `copied`."""
+    is_problem: bool = False
+    """Whether the project itself has to change."""
 
 
 class NodeData:
@@ -111,7 +125,8 @@ class NodeData:
         for paths in self._storage.shared.values():
             if sign := await self._find_sign_of_sharing(paths):
                 problem = f"each node got its own copy of {min(paths.values())}, but they may share it: {sign}"
-                return f"{problem}; in `data`, list only the subdirectories that belong to one node"
+                otherwise = "list in `data` only the subdirectories that belong to one node"
+                return f"{problem}; {OWN_VOLUME_HINT}; otherwise {otherwise}"
         return None
 
     async def _find_sign_of_sharing(self, paths: Mapping[Node, str]) -> str | None:
@@ -131,8 +146,15 @@ class NodeData:
                 return f"{node} writes nothing"
         return None
 
-    async def advise(self, stray: Mapping[Node, Sequence[str]], containers: Mapping[Node, str]) -> str | None:
-        """See `Deployment.advise_data`."""
+    async def advise(
+        self, stray: Mapping[Node, Sequence[str]], containers: Mapping[Node, str], empty: Mapping[Node, Sequence[str]]
+    ) -> DataAdvice | None:
+        """Return the advice for the files that each node keeps outside its volumes; None if none is needed.
+
+        If there are no such files, they are expected in the directories in `empty`.
+        """
+        if not any(stray.values()):
+            stray = {node: [f"{directory}/*" for directory in directories] for node, directories in empty.items()}
         outside: dict[Node, list[str]] = {}
         for node, files in stray.items():
             if files:
@@ -141,37 +163,43 @@ class NodeData:
 
         for node, directories in outside.items():
             if "/" in directories or VOLUME in directories:
-                return f"{node} keeps data in {short(stray[node][0])}, where no volume can be; move it"
+                file = min(stray[node], key=lambda path: path.count("/"))
+                sentence = f"{node} keeps data in {short(file)}, where no volume can be; move it"
+                return DataAdvice(sentence, is_problem=True)
         if outside:
             return self._advise_on_stray_data(outside)
         if bare_node := self._find_node_without_data():
             return self._advise_on_missing_volume(bare_node)
         return None
 
-    def _advise_on_stray_data(self, outside: Mapping[Node, Sequence[str]]) -> str:
+    def _advise_on_stray_data(self, outside: Mapping[Node, Sequence[str]]) -> DataAdvice:
         """Return the advice for nodes that keep data in these directories, which are not volumes of their own."""
         node = min(outside)
         directories = [path for paths in outside.values() for path in paths]
         problem = f"{node} keeps data in {short(', '.join(outside[node]))}, which no power failure reaches"
 
         contents = [self._find_content(node, path) for path in directories]
-        if needed := set(filter(None, contents)):
-            project, *already_copied = self._storage.copied
-            copied = format_list(os.path.relpath(path, project) for path in sorted({*needed, *already_copied}))
-            problem += f"; if the nodes need the files that are there now, add copied: {copied}"
-        return f"{problem}; {self._suggest_data(directories)}"
+        project, *already_copied = self._storage.copied
+        needed = sorted({os.path.relpath(path, project) for path in contents if path})
+        if needed:
+            copied = [os.path.relpath(path, project) for path in already_copied] + needed
+            problem += f"; if the nodes need the files that are there now, add copied: {format_list(copied)}"
+        return self._suggest_data(problem, directories)._replace(copied=needed)
 
-    def _advise_on_missing_volume(self, node: Node) -> str:
+    def _advise_on_missing_volume(self, node: Node) -> DataAdvice:
         """Return the advice for a node that has neither a volume nor stray data."""
         of_other_nodes = [path for paths in self._storage.data.values() for path in paths]
         if not of_other_nodes or self._storage.listed:
-            return f"{node} has no volume, and was not seen to store data, so leave out disk faults"
+            hint = "if it stores none with a working client either, leave out disk faults"
+            return DataAdvice(f"{node} has no volume, and was not seen to store data; {hint}")
         problem = f"{node} stores no data, but disk faults need a directory in every node"
-        return f"{problem}; {self._suggest_data(of_other_nodes[:1])}"
+        return self._suggest_data(problem, of_other_nodes[:1])
 
-    def _suggest_data(self, directories: Sequence[str]) -> str:
-        paths = sorted({*self._storage.listed, *directories})
-        return f"add this line to {SECTION}: data: {format_list(paths)}"
+    def _suggest_data(self, problem: str, directories: Sequence[str]) -> DataAdvice:
+        outermost = {path for path in directories if not any(path.startswith(f"{other}/") for other in directories)}
+        paths = sorted(outermost.union(self._storage.listed))
+        sentence = f"{problem}; add this line to {SECTION}: data: {format_list(paths)}"
+        return DataAdvice(sentence, data=sorted(outermost.difference(self._storage.listed)))
 
     def _choose_directory(self, node: Node, file: PurePosixPath, added: Sequence[str]) -> str:
         """Return the directory that `data` should list for a stray file. `added` has the paths that the image lacks."""

@@ -25,6 +25,7 @@ from splitbrain.harness.compose.expansion import expand_replicas, name_replicas
 from splitbrain.harness.compose.files import list_mounted, read_texts
 from splitbrain.harness.compose.helpers import HelperDependencies
 from splitbrain.harness.compose.images import ensure_images
+from splitbrain.harness.compose.lasting import Activity, LastingHelpers
 from splitbrain.harness.compose.mounts import Storage
 from splitbrain.harness.compose.ports import watch_published_ports
 from splitbrain.harness.compose.program import Model
@@ -104,6 +105,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self._start_order = Dependencies(self._original["services"], self.nodes)
         self._jobs = self._list_replicas(list_jobs(type(system)))
         """The jobs that have neither finished nor been given up."""
+        self._lasting = LastingHelpers(self._engine, self._original["services"], self.now_ns)
         self._labels = resources.run_labels(self._run_name)
         self._model: Model = {}
         self._templates: dict[Node, Model] = {}
@@ -214,7 +216,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     def _announce(self, notices: Sequence[str]) -> None:
         """Tell the user what may be unexpected about the project that this run starts."""
-        for notice in notices:
+        for notice in (*self._project.notices, *notices):
             self.say(notice)
         if variables := self._project.find_variables():
             self.say(f"variables from the environment: {', '.join(variables)}")
@@ -459,6 +461,11 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         for name, state in states.items():
             if state.exit_code is not None and name in self._helpers and name not in self._exited_helpers:
                 await self._note_exit(name, state.exit_code)
+        if self._system.jobs is None:
+            for job in list(self._jobs):
+                if activity := await self._find_lasting_activity(job):
+                    self._jobs.remove(job)
+                    self.say(f"the helper {job} {activity}, so it is no job")
 
         for name, state in states.items():
             is_starting = state.is_healthy is False and state.exit_code is None
@@ -475,6 +482,11 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         healthy = [node for node in self.nodes if states[node].is_healthy]
         port_problems = await gather_all(map(self._check_port, healthy))
         return next(filter(None, port_problems), None)
+
+    async def _find_lasting_activity(self, helper: str) -> Activity | None:
+        if helper not in self._started:
+            return None
+        return await self._lasting.look_at(helper, self._helpers[helper], self._agent_container(self.nodes[0]))
 
     async def _note_exit(self, helper: str, code: int) -> None:
         """Record that a helper has exited during the startup. Raises an error if the run cannot continue after that."""
@@ -497,7 +509,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         guessed = [job for job in self._jobs if job in self._started]
         for job in guessed:
             self._jobs.remove(job)
-            advice = "list the real ones, as in `jobs: []`"
+            advice = "to spare runs this wait, add the line `jobs` that `splitbrain try` prints"
             self.warnings.add(f"service {job}", f"{job} is still running, so it may be no job; {advice}")
         return bool(guessed)
 
@@ -605,9 +617,6 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             return await self._data.find_sharing()
         except EnvironmentFailure as failure:
             return f"the nodes' data could not be checked: {failure}"
-
-    async def advise_data(self, stray: Mapping[Node, Sequence[str]]) -> str | None:
-        return await self._data.advise(stray, {node: self._find_container(node) for node in self.nodes})
 
     async def find_obstacles(self) -> Mapping[str, str]:
         obstacles = dict(await super().find_obstacles())

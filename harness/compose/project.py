@@ -33,6 +33,8 @@ class Project:
     model: Model
     warnings: Warnings = field(default_factory=lambda: Warnings(_show), compare=False)
     """They are shown when the project is loaded, and each run stores them."""
+    notices: Sequence[str] = ()
+    """How the model differs from what Compose would start."""
 
     @classmethod
     def load(cls, *files: Path) -> Project:

@@ -1,4 +1,4 @@
-"""Decide when each service starts, as `depends_on` says, and which services are jobs that clients must wait for.
+"""Decide when each service starts, as `depends_on` says.
 
 Compose could do that, but the harness has to act in between: the disk layer must cover a volume after an init
 container has filled it, and a node's health check may pass only once the adapter has formed the cluster.
@@ -38,7 +38,7 @@ def describe_unhealthy(name: str, state: ServiceState) -> str:
 
 def is_restarted(service: Model, state: ServiceState) -> bool:
     """Return whether the service has exited in a way after which its restart policy starts it again."""
-    policy = _find_restart_policy(service)
+    policy = find_restart_policy(service)
     if state.exit_code is None or not policy:
         return False
     if policy.startswith("on-failure"):
@@ -46,25 +46,11 @@ def is_restarted(service: Model, state: ServiceState) -> bool:
     return True
 
 
-def _find_restart_policy(service: Model) -> str:
+def find_restart_policy(service: Model) -> str:
     """Return a policy such as `always` or `on-failure:3`; an empty string if the service is never restarted."""
     deployed = service.get("deploy", {}).get("restart_policy")
     policy = str(deployed.get("condition", "any") if deployed else service.get("restart", "no"))
     return "" if policy in ("no", "none") else policy
-
-
-def guess_jobs(services: Mapping[str, Model], nodes: Collection[str], clients: Collection[str] = ()) -> list[str]:
-    """Return the helpers that depend on a node, even through others, and show no sign of being a server."""
-    helpers = [name for name in services if name not in nodes and name not in clients]
-    return [name for name in helpers if needs_node(name, services, nodes) and not _seems_server(services[name])]
-
-
-def _seems_server(service: Model) -> bool:
-    """Return whether the service has a setting that suggests that it keeps running."""
-    check = service.get("healthcheck")
-    has_check = check and not check.get("disable") and check.get("test") != ["NONE"]
-    has_ports = service.get("ports") or service.get("expose")
-    return bool(has_check or has_ports or _find_restart_policy(service))
 
 
 def needs_node(name: str, services: Mapping[str, Model], nodes: Collection[str]) -> bool:
@@ -102,7 +88,9 @@ class Dependencies:
 
     def wait_for_job(self, node: str, job: str) -> None:
         """Let the node wait until the job has finished, unless the job itself needs a node."""
-        if not self._needs_node(job):
+        # A job that the node only wants healthy has more to do once the node runs, such as setting its password.
+        continues_beside_node = self._needs[node].get(job, {}).get("condition") == _HEALTHY
+        if not self._needs_node(job) and not continues_beside_node:
             self._needs[node][job] = {"condition": COMPLETED}
 
     def find_wait(self, name: str, states: Mapping[str, ServiceState]) -> str | None:

@@ -17,8 +17,9 @@ import msgspec
 from splitbrain.harness.clients.base import ClientCommand, split_command
 from splitbrain.harness.compose import guard
 from splitbrain.harness.compose.expansion import name_replicas
+from splitbrain.harness.compose.jobs import guess_jobs
+from splitbrain.harness.compose.placement import separate_host_volumes
 from splitbrain.harness.compose.project import SECTION, Project
-from splitbrain.harness.compose.startup import guess_jobs
 from splitbrain.harness.compose.values import add_project_values
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
@@ -85,7 +86,7 @@ class ComposeSystem(System):
             _apply_section(cls, cls.project)
         if cls.project is not None:
             _validate(cls, cls.project)
-            cls.project = _select_services(cls, cls.project)
+            cls.project = separate_host_volumes(_select_services(cls, cls.project))
             guard.warn_of_unmounted(cls.project, cls.copied)
             guard.require_isolable(cls.project, cls.nodes, list_jobs(cls))
         super().__init_subclass__()
@@ -126,9 +127,12 @@ def _create_class(*files: Path) -> type[ComposeSystem]:
 
 def list_jobs(cls: type[ComposeSystem]) -> Sequence[str]:
     """Return the services that are listed as jobs, or else those that seem to be."""
+    return guess_own_jobs(cls) if cls.jobs is None else cls.jobs
+
+
+def guess_own_jobs(cls: type[ComposeSystem]) -> Sequence[str]:
+    """Return the services that seem to be jobs, whatever is listed."""
     assert cls.project is not None
-    if cls.jobs is not None:
-        return cls.jobs
     return guess_jobs(cls.project.services, cls.nodes, _list_client_services(cls))
 
 
@@ -261,9 +265,11 @@ def _validate_workloads(cls: type[ComposeSystem], where: str) -> None:
 
 
 def _validate_port(cls: type[ComposeSystem], project: Project, where: str) -> None:
+    if not declares(cls, "port"):  # `try` finds it, and a run requires it
+        return
     numbers = cls.port.values() if isinstance(cls.port, Mapping) else [cls.port]
     are_ports = all(isinstance(number, int) and 0 < number <= 65_535 for number in numbers)
-    if not declares(cls, "port") or not are_ports:
+    if not are_ports:
         raise UsageError(f"{where}: `port` must be the port at which a node serves clients, inside its container")
     if isinstance(cls.port, Mapping):
         if cls.port.keys() != set(cls.nodes):

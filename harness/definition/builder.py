@@ -68,13 +68,14 @@ def define(
     given: Collection[str] = (),
     say: Callable[[str], None] = lambda notice: None,
     revision: int | None = None,
+    asks_client: bool = True,
 ) -> Test:
     """Build a test from options. Raises a `UsageError` that lists all of their problems.
 
     A mixed rate and the profile are drawn from the seed. A `schedule` or a `scenario` replaces the faults of the
     options. `given` names options that the user has chosen even if they have their default. Imports any user code that
-    the options name, and starts a client process to ask for its operations. `say` reports what is built for that.
-    Without a `revision`, the test gets that of `select_revision`.
+    the options name, and with `asks_client` starts a client process to ask for its operations. `say` reports what is
+    built for that. Without a `revision`, the test gets that of `select_revision`.
     """
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
@@ -83,7 +84,7 @@ def define(
     nodes = _select_nodes(test_options, given)
     if "nodes" in given and test_options.nodes != len(nodes):
         say(f"--nodes {test_options.nodes} is not used: --hosts names {len(nodes)} nodes")
-    offered = ask_client(system, values, say)
+    offered = ask_client(system, values, say) if asks_client else None
     workload = select_workload(system, test_options.workload, offered)
     knows_leadership = declares(system, "has_leader") or declares(system, "status")
     test = Test(

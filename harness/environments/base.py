@@ -462,10 +462,6 @@ class Deployment(ABC):
     async def find_distortion(self) -> str | None:
         """Return how the run's changes to the project may have broken a correct system; None if nothing shows that."""
 
-    @abstractmethod
-    async def advise_data(self, stray: Mapping[Node, Sequence[str]]) -> str | None:
-        """Say how disk faults can reach all data, given the files that each node keeps elsewhere; None if they do."""
-
 
 class Environment(Machines, FaultActions, Connections):
     """Where nodes run. Create one for each run; `setup` and `teardown` bracket its use."""

@@ -30,6 +30,17 @@ class StrayFiles(NamedTuple):
         )
 
 
+class WrittenFiles(msgspec.Struct, frozen=True):
+    """What a running node has outside `node.data`."""
+
+    changed: list[str]
+    """The files that were created or changed since before its first start."""
+    open: frozenset[str]
+    """Those of them that it has open for writing."""
+    directories: list[str]
+    """Those of the candidates that are directories."""
+
+
 class StrayDataSearch:
     """The search on all nodes. `call` calls a method of a node's `StrayData`, and `list_paths` is its `named`."""
 
@@ -69,6 +80,11 @@ class StrayDataSearch:
     async def list_files(self, node: str) -> list[str]:
         """Return the watched files that the node has read back."""
         return msgspec.convert(await self._call(node, "find", {}), list[str]) if node in self._watched else []
+
+    async def list_written(self, node: str, candidates: Sequence[str]) -> WrittenFiles:
+        """Return what the running node has written so far. This begins a new period, as `mark` does."""
+        await self.mark(node)
+        return msgspec.convert(await self._call(node, "list_written", {"candidates": candidates}), WrittenFiles)
 
     async def find(self) -> StrayFiles | None:
         """Return the files of the first node that has read some of them back."""

@@ -82,22 +82,28 @@ def needs_data(test: Test, layers: frozenset[str]) -> bool:
 
 
 def create_environment(
-    test: Test, system: System, directory: Path, say: Callable[[str], None], wants_disk_layer: bool = False
+    test: Test, system: System, directory: Path, say: Callable[[str], None], is_survey: bool = False
 ) -> Environment:
-    """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there."""
+    """Return a new environment for one run of the test. Raises `UsageError` if the system cannot run there.
+
+    `is_survey` is for the smoke test of a Compose project, which sees into containers only beside the disk layer.
+    """
     # Without disk faults, a separate small disk would only risk running full.
-    layers = choose_layers(test, system, wants_disk_layer)
+    layers = choose_layers(test, system, wants_disk_layer=is_survey)
     disk_megabytes = None if Capability.DISK in system.lacks or "disk" in layers else test.disk_megabytes
     _require_environment(test)
+    if not is_survey:
+        _require_complete_section(test)
     if test.environment == "docker":
         from splitbrain.harness.compose.environment import ComposeEnvironment, Purpose
+        from splitbrain.harness.compose.survey import SurveyEnvironment
         from splitbrain.harness.environments.docker.environment import DockerEnvironment
         from splitbrain.harness.environments.docker.system_image import PodEnvironment
 
         create: Callable[..., Environment] = PodEnvironment if system.image else DockerEnvironment
         if test.fixed_nodes:
-            purpose = Purpose(needs_data(test, layers), wants_disk_layer, partial(_require_faults, test, system))
-            create = partial(ComposeEnvironment, purpose=purpose)
+            purpose = Purpose(needs_data(test, layers), is_survey, partial(_require_faults, test, system))
+            create = partial(SurveyEnvironment if is_survey else ComposeEnvironment, purpose=purpose)
         return create(
             test.nodes,
             say,
@@ -140,9 +146,11 @@ def _require_faults(
         raise UsageError(f"{test.disk_layer_request or 'crash points'} are not possible: {obstacles[Capability.DISK]}")
 
 
-def require_possible(test: Test) -> None:
+def require_possible(test: Test, is_survey: bool = False) -> None:
     """Raise `UsageError` if the system cannot run in the test's environment, or if an SSH file is missing."""
     _require_environment(test)
+    if not is_survey:
+        _require_complete_section(test)
     if is_simulated_program(test.system_class, test.environment):
         _require_simulated_programs(test.system)
     if test.environment == "ssh":
@@ -156,6 +164,12 @@ def _require_environment(test: Test) -> None:
         raise UsageError(f"{test.system}: a Compose project needs Docker: {reason}")
     if test.environment == "sim" and test.client_command is not None:
         raise UsageError("--env sim: a client process needs real nodes; choose docker, local, ssh or attach")
+
+
+def _require_complete_section(test: Test) -> None:
+    """Raise `UsageError` if a Compose file lacks what only the survey of `splitbrain try` can do without."""
+    if test.fixed_nodes and not declares(test.system_class, "port"):
+        raise UsageError(f"{test.system}: x-splitbrain has no `port`; `splitbrain try` prints the complete section")
     if test.fixed_nodes and test.client_command is None and not declares(test.system_class, "client"):
         raise UsageError(f"{test.system}: there is no client; add `client` to x-splitbrain, or give --client COMMAND")
 

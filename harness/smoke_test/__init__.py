@@ -3,6 +3,7 @@
     cluster  the small cluster and the clients that the steps share
     clients  the steps that call client methods
     nodes    the steps that start, kill and pause nodes, and check where they write
+    project  the steps that complete the section of a Compose file
     adapter  the code that must run where the adapter's code does
     errors   how a step fails or is skipped
     runner   the order of the steps, and their results

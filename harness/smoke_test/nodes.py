@@ -276,32 +276,35 @@ def _require_capability(fixture: Fixture, capability: Capability) -> None:
 
 
 async def check_data(fixture: Fixture) -> str:
-    """Fail if a node stores updates outside `node.data`.
-
-    A node that has changed files elsewhere while it served is restarted, to see whether it reads them back.
-    """
+    """Fail if a node stores updates outside `node.data`."""
     environment = fixture.environment
-    search = fixture.environment.stray_data
-    if search is None or environment.is_formed:
-        raise NotApplicable("the nodes' files cannot be seen")
+    search = require_search(fixture)
     if environment.is_simulated:
         await check_data_directory(fixture)
     for node in environment.nodes:
-        if await search.watch(node, is_up=True):
-            _require_capability(fixture, Capability.KILL)
-            await _restart_and_read(fixture, search, node)
-        if not isinstance(environment, Deployment) and (files := await search.find()) is not None:
+        await expose_stray_files(fixture, node)
+        if (files := await search.find()) is not None:
             is_shared = environment.name == LocalEnvironment.name and not files.paths[0].startswith(
                 ("/tmp/", f"{environment.location(node).directory}/")
             )
             raise StepFailed(f"{node} writes to {files.paths[0]}, {_SHARED}" if is_shared else str(files))
-    if isinstance(environment, Deployment):
-        stray = await environment.on_all(environment.nodes, search.list_files)
-        if distortion := await environment.find_distortion():
-            raise StepFailed(distortion)
-        if advice := await environment.advise_data(stray):
-            raise (StepFailed if any(stray.values()) else NotApplicable)(advice)
     return f"nodes keep no data outside {search.home}"
+
+
+def require_search(fixture: Fixture) -> StrayDataSearch:
+    """Return the search for stray data. Raises `NotApplicable` if there is none."""
+    search = fixture.environment.stray_data
+    if search is None or fixture.environment.is_formed:
+        raise NotApplicable("the nodes' files cannot be seen")
+    return search
+
+
+async def expose_stray_files(fixture: Fixture, node: Node) -> None:
+    """If the node has changed files outside `node.data` while it served, restart it, to see which it reads back."""
+    search = require_search(fixture)
+    if await search.watch(node, is_up=True):
+        _require_capability(fixture, Capability.KILL)
+        await _restart_and_read(fixture, search, node)
 
 
 async def _restart_and_read(fixture: Fixture, search: StrayDataSearch, node: Node) -> None:

@@ -106,9 +106,10 @@ _FINAL_ATTEMPTS = 3
 class SmokeTest:
     """Runs the steps on a session's nodes, instead of the phases of a test, and reports each result immediately."""
 
-    def __init__(self, session: Session, on_result: Callable[[Finding], None]) -> None:
+    def __init__(self, session: Session, steps: Sequence[Step], on_result: Callable[[Finding], None]) -> None:
         self.results: dict[str, Finding] = {}
-        self.current_step = STEPS[0]
+        self.current_step = steps[0]
+        self._steps = steps
         self._session = session
         self._on_result = on_result
         self._began_s = time.time()
@@ -125,7 +126,7 @@ class SmokeTest:
         fixture = Fixture(session.test, session.cluster, self._compete, self._began_s)
         called = {*WORKLOADS.find(session.test.workload).calls}
         try:
-            for step in STEPS:
+            for step in self._steps:
                 if step.calls <= called and step.applies(session.system):
                     self.current_step = step
                     self.record(await self._run_step(step, fixture))
@@ -163,7 +164,7 @@ class SmokeTest:
 
         Returns None for the first and the last step. May wait until the nodes have been up for a few seconds.
         """
-        if step not in (STEPS[0], STEPS[-1]):  # the last step kills the nodes itself
+        if step not in (self._steps[0], self._steps[-1]):  # the last step kills the nodes itself
             try:
                 await nodes.check_command(fixture)
             except StepFailed as ended:
@@ -195,7 +196,12 @@ class SmokeTest:
 
 
 def run_smoke_test(
-    test: Test, environment: Environment, system: System, directory: RunDirectory, on_result: Callable[[Finding], None]
+    test: Test,
+    environment: Environment,
+    system: System,
+    directory: RunDirectory,
+    on_result: Callable[[Finding], None],
+    steps: Sequence[Step] = STEPS,
 ) -> Sequence[Finding]:
     """Run the smoke test and return the result of each step. `on_result` is called with each as it completes.
 
@@ -203,7 +209,7 @@ def run_smoke_test(
     ends the test as a failure of the current step.
     """
     session = Session(test, environment, system, directory, HistoryFile(directory.history))
-    smoke_test = SmokeTest(session, on_result)
+    smoke_test = SmokeTest(session, steps, on_result)
     try:
         environment.run(smoke_test.execute)
     except CannotSimulate:

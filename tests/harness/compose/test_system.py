@@ -209,7 +209,7 @@ def test_init_takes_a_primary_for_a_node_and_an_init_container_for_none(tmp_path
     services = {"primary": node | {"expose": [6379]}, "replica1": node, "replica2": node, "cli": {"image": "kv"}}
     file = write_project(tmp_path, services | {"init": {"image": "kv", "volumes": ["/data"]}})
     section = YAML().load(suggest_section(Project.load(file), ["./client"]))["x-splitbrain"]
-    assert section == {"nodes": ["primary", "replica1", "replica2"], "port": 6379, "client": ["./client"]}
+    assert section == {"nodes": ["primary", "replica1", "replica2"], "port": 6379, "jobs": [], "client": ["./client"]}
 
 
 def named(stem, count=3, **settings):
@@ -223,26 +223,27 @@ def named(stem, count=3, **settings):
         (
             named("etcd", command="etcd") | named("pg", 2) | {"lb": {"image": "all", "ports": [5000]}},
             "pg1 pg2",
-            "PORT",
+            None,
             "etcd3",
         ),
         (
             named("etcd", command="etcd") | {"app": {"image": "app", "depends_on": ["etcd1"]}},
             "etcd1 etcd2 etcd3",
-            "PORT",
+            None,
             "",
         ),
-        (named("server") | {"client": {"image": "all"}}, "server1 server2 server3", "PORT", ""),
+        (named("server") | {"client": {"image": "all"}}, "server1 server2 server3", None, ""),
         (named("kv", 2, profiles=["a"], ports=[8222, 4222]), "kv1 kv2", 4222, "8222"),
         ({f"kv{n}": {"image": "kv", "ports": [7000 + n]} for n in (1, 2)}, "kv1 kv2", {"kv1": 7001, "kv2": 7002}, ""),
-        (named("exporter", 4) | {"db": {"image": "db", "scale": 2}, "web": {"image": "web"}}, "db", "PORT", "web"),
-        ({"a": {"image": "seed", "depends_on": ["db"]}, "db": {"image": "db"}}, "db", "PORT", ""),
+        (named("exporter", 4) | {"db": {"image": "db", "scale": 2}, "web": {"image": "web"}}, "db", None, "web"),
+        ({"a": {"image": "seed", "depends_on": ["db"]}, "db": {"image": "db"}}, "db", None, ""),
     ],
     ids=["coordinator", "only-coordinator", "client", "profile", "ports", "replicas", "job"],
 )
 def test_init_proposes_servers_and_lists_the_other_candidates(tmp_path, services, nodes, port, candidates):
     text = suggest_section(Project.load(write_project(tmp_path, services)), ["./client"])
-    assert YAML().load(text)["x-splitbrain"] == {"nodes": nodes.split(), "port": port, "client": ["./client"]}
+    section = YAML().load(text)["x-splitbrain"]
+    assert (section["nodes"], section.get("port")) == (nodes.split(), port)
     assert candidates in text
 
 

@@ -9,6 +9,7 @@ x-image: &image
 x-node: &node
   <<: *image
   entrypoint: redis-server --cluster-enabled yes --protected-mode no --dir /data --appendonly yes --appendfsync always
+  working_dir: /data
   volumes: [/data]
 services:
   redis1: {<<: *node, command: --port 7001, ports: ["7001:7001"]}
