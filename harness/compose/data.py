@@ -22,7 +22,7 @@ from splitbrain.harness.safety.escape import short
 
 _INITIAL = f"{VOLUME}/.initial"
 """A copy of a node's data from before its first start."""
-_FILLED = f"{VOLUME}/.filled"
+FILLED = f"{VOLUME}/.filled"
 """An empty file, whose time is that of the copy. Anything newer was written by the node."""
 OWN_VOLUME_HINT = "if each node is meant to have its own, as on separate hosts, give each its own volume in `volumes`"
 
@@ -64,7 +64,7 @@ class NodeData:
         if node not in self._filled:
             await self._copy_origins(node)
             await self._hand_over_empty_directories(node, container)
-        await self._run_beside(node, "sh", "-c", f'cp -aT "$0" {_INITIAL} && touch {_FILLED}', _root(node))
+        await self._run_beside(node, "sh", "-c", f'cp -aT "$0" {_INITIAL} && touch {FILLED}', _root(node))
         self._filled.add(node)
 
     async def _copy_origins(self, node: Node) -> None:
@@ -231,7 +231,7 @@ class NodeData:
     async def _list_changes(self, node: Node, path: str) -> list[str]:
         """Return what the node has created or changed there. The names of directories end with a slash."""
         formats = ("(", "-type", "d", "-printf", "%P/\\n", "-o", "-printf", "%P\\n", ")")
-        find = ("find", self._locate(node, path), "-ignore_readdir_race", "-mindepth", "1", "-newer", _FILLED, *formats)
+        find = ("find", self._locate(node, path), "-ignore_readdir_race", "-mindepth", "1", "-newer", FILLED, *formats)
         return (await self._run_beside(node, *find)).splitlines()
 
     def _locate(self, node: Node, path: str) -> str:

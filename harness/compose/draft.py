@@ -115,7 +115,8 @@ def _format_section(section: Mapping[str, Any]) -> list[str]:
     yaml.indent(mapping=2, sequence=4, offset=2)
     text = io.StringIO()
     yaml.dump({SECTION: section}, text)
-    lines = text.getvalue().splitlines()
-    while not lines[-1].startswith(" "):  # the last key carries the comments that precede the rest of the file
+    # The last key carries the comments that precede the rest of the file.
+    lines = [line for line in text.getvalue().splitlines() if not line.startswith("#")]
+    while not lines[-1]:
         lines.pop()
     return lines

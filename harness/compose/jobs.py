@@ -60,6 +60,12 @@ def join_command(service: Model) -> str:
     return " ".join([*entrypoint, *command])
 
 
+def find_last_step(service: Model) -> str:
+    """Return the service's command or, of `sh -c "configure && exec kv serve"`, just `kv serve`."""
+    steps = re.split(r"[;&\n]", _find_script(join_command(service)).rstrip(";"))
+    return steps[-1].strip().removeprefix("exec ")
+
+
 def is_idle(command: str) -> bool:
     """Return whether a command does nothing but keep its container running."""
     program, _, arguments = _find_script(command).partition(" ")

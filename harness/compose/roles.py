@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from splitbrain.harness.compose.expansion import count_replicas
-from splitbrain.harness.compose.jobs import guess_jobs, has_job_word, is_idle, join_command
+from splitbrain.harness.compose.jobs import find_last_step, guess_jobs, has_job_word, is_idle, join_command
 from splitbrain.harness.compose.listeners import list_declared
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.startup import COMPLETED, needs_node
@@ -24,12 +24,14 @@ _SIDE_SERVERS = (
     r"|.*exporter|prometheus|pushgateway|grafana|jaeger|metrics|console|ui|dashboard|adminer|.+admin|registry"
 )
 """Words in the names, images and programs of servers that are rarely under test, such as `haproxy`."""
-_TOOLS = r"admin|cli|client|tools?|init|setup|bootstrap|job|migrat(e|ions?)|bench(mark)?"
+_TOOLS = r"admin|cli|client|tools?|init|setup|bootstrap|job|migrat(e|ions?)|bench(mark)?|workload|loadgen"
 """The same for services that are rarely servers, such as `kv-init`."""
 _COORDINATORS = r"etcd|zoo(keeper)?|zk|keeper|consul|pd|zero|bookie|coordinator|controller|monitor|sentinel"
 """The same for services, such as `zk-1`, that are the nodes only if no others could be."""
 _POSITIONS = r"bootstrap|init|seed|join|primary|master|leader|secondary|replica|slave|standby|follower"
 """Words that distinguish the members of one role."""
+_HELD_BACK = r"(?i)\w*(auto_?start=(0|false|no)|spare=(1|true|yes)|=(cold.)?spare)"
+"""A variable such as `NODE_AUTOSTART=0`, `COLD_SPARE=true` or `ROLE=spare`."""
 _REPLICA_MARK = r"\d+|(?<=[-_])[a-z]$"
 """What distinguishes the names of a cluster's services: `2` in `kv2`, or `b` in `kv-b`."""
 
@@ -98,12 +100,15 @@ def _sounds_like_helper(name: str, services: Mapping[str, Model]) -> bool:
 def _list_possible_nodes(services: Mapping[str, Model]) -> list[str]:
     """Return the services that may start a server; all of them if none does."""
     init_containers = list_init_containers(services)
-    servers = [
-        name
-        for name, service in services.items()
-        if name not in init_containers and count_replicas(service) != 0 and not is_idle(join_command(service))
-    ]
+    servers = [name for name, service in services.items() if name not in init_containers and not _is_cold(service)]
     return servers or list(services)
+
+
+def _is_cold(service: Model) -> bool:
+    """Return whether the service starts no server, as a spare does that is to join later."""
+    variables = [f"{name}={value}" for name, value in service.get("environment", {}).items()]
+    is_held_back = any(re.fullmatch(_HELD_BACK, variable) for variable in variables)
+    return is_held_back or count_replicas(service) == 0 or is_idle(join_command(service))
 
 
 def _leave_out_spares(group: Sequence[str], services: Mapping[str, Model], active: Collection[str]) -> list[str]:
@@ -148,7 +153,8 @@ def _is_peer(name: str, group: Sequence[str], services: Mapping[str, Model]) -> 
         has_own_data = _has_own_data_like(service, other)
         is_founder = needs_node(member, services, [name]) and _mentions(_POSITIONS, name, {})
         # The members of another role often have the same program and directories, but rarely the same ports.
-        if _mentions(_COORDINATORS, name, service) != _mentions(_COORDINATORS, member, other) and not has_same_port:
+        may_be_other_role = _mentions(_COORDINATORS, name, service) != _mentions(_COORDINATORS, member, other)
+        if may_be_other_role and not has_same_port and not has_same_command:
             continue
         if sum([has_same_program, has_same_command, has_same_port, has_same_check, has_own_data, is_founder]) >= 2:
             return True
@@ -204,4 +210,11 @@ def _find_program(service: Model) -> str:
     words = service.get("entrypoint") or service.get("command")
     if not words or words[0].startswith("-"):
         return ""
-    return str(posixpath.basename(words[0]))
+    if "-c" not in words[:2] or not words[0].endswith("sh"):
+        return str(posixpath.basename(words[0]))
+    # Every role may be started by a shell. What differs is its last step, such as `bin/pulsar bookie`.
+    program, _, arguments = find_last_step(service).partition(" ")
+    subcommand = arguments.partition(" ")[0]
+    if re.fullmatch("[a-z][a-z-]+", subcommand) and not re.fullmatch(_POSITIONS, subcommand):
+        return f"{posixpath.basename(program)} {subcommand}"
+    return posixpath.basename(program)

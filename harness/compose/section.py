@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.compose.draft import Draft
 from splitbrain.harness.compose.exposed import find_exposed
-from splitbrain.harness.compose.jobs import guess_jobs, has_job_word, is_idle, join_command
+from splitbrain.harness.compose.jobs import find_last_step, guess_jobs, has_job_word, is_idle
 from splitbrain.harness.compose.listeners import PortChoice, choose_port, list_declared, sort_ports
 from splitbrain.harness.compose.program import Model
 from splitbrain.harness.compose.project import Project
@@ -27,7 +27,7 @@ def suggest_section(project: Project, client: Sequence[str]) -> str:
     if port := _guess_port(project, nodes):
         draft.add("port", port.value, _mark_guess("where a node serves clients, inside its container", port.others))
     if helpers:
-        possible = guess_jobs(_select_started(project, nodes), nodes)
+        possible = [name for name in guess_jobs(_select_started(project, nodes), nodes) if name in helpers]
         # A listed job that never finishes stops every run, whereas `try` adds one that is missing.
         jobs = [name for name in possible if _is_clearly_job(name, services[name])]
         others = [name for name in possible if name not in jobs]
@@ -57,11 +57,12 @@ def _select_started(project: Project, nodes: Sequence[str]) -> Mapping[str, Mode
 
 def _is_clearly_job(name: str, service: Model) -> bool:
     """Return whether a helper has a job's word in its name or its command, as `redis-cli --cluster create` does."""
-    command = join_command(service)
-    last_step = re.split(r"[;&\n]", command.strip())[-1]
-    if is_idle(last_step.strip().removeprefix("exec ")):
+    last_step = find_last_step(service)
+    if is_idle(last_step):
         return False
-    return has_job_word(name) or has_job_word(last_step)
+    # A server may begin with `dumb-init`, or have a flag such as `--init-file=/a`.
+    words = [word for word in last_step.split() if re.fullmatch(r"(--)?[a-z]+|\S+\.(sh|py)", word)]
+    return any(map(has_job_word, [name, *words]))
 
 
 def _guess_port(project: Project, nodes: Sequence[str]) -> PortChoice | None:

@@ -104,10 +104,15 @@ class Survey:
         if problem:
             hint = f"if it needs more than {limit_s:g} s, raise {describe_setting('startup_timeout')}"
             raise StepFailed(f"{problem}; {hint}")
-        adapter = type(self._system)
-        if changed_s * _TIMEOUT_MARGIN > adapter.startup_timeout_s and not declares(adapter, "startup_timeout_s"):
-            self._draft.add("startup_timeout_s", math.ceil(2 * changed_s), f"the start took {changed_s:.0f} s")
+        self._add_startup_timeout(changed_s)
         return f"{len(environment.nodes)} nodes are running, and nothing changed after {changed_s:.1f} s"
+
+    def _add_startup_timeout(self, start_s: float) -> None:
+        """Keep a longer timeout from the command line, and raise one that was barely enough."""
+        adapter = type(self._system)
+        needed_s = max(self._system.startup_timeout_s, start_s * _TIMEOUT_MARGIN)
+        if needed_s > adapter.startup_timeout_s and not declares(adapter, "startup_timeout_s"):
+            self._draft.add("startup_timeout_s", math.ceil(needed_s))
 
     def _describe_wait(self, ports: Mapping[str, Ports], helpers: Helpers) -> str | None:
         """Return what is still expected to happen."""

@@ -51,6 +51,13 @@ NODES_AND_OTHERS = {
     "roles": (services("query1 query2", "db query", "shard1"), services("shard1 shard2 shard3", "db shard")),
     "spare-in-a-profile": (PAIR, services("kv3 kv4 kv5", "server", volumes=DATA, profiles=["spare"])),
     "spare-without-replicas": (PAIR, services("kv3", "server", volumes=DATA, scale=0)),
+    "held-back-spare": (PAIR, services("kv3", "server", volumes=DATA, environment={"KV_AUTOSTART": "0"})),
+    "pulsar": (
+        services("broker1 broker2", "bash -c prepare && exec bin/pulsar broker", "bk1"),
+        services("bk1 bk2 bk3", "bash -c prepare && exec bin/pulsar bookie")
+        | services("fnc1", "bash -c prepare && exec bin/pulsar functions-worker", "broker1")
+        | services("sql1", "bash -c prepare && exec bin/pulsar sql-worker run", "broker1"),
+    ),
     "idle-spare": (PAIR, services("kv3", "sleep infinity", volumes=DATA)),
     "cluster-in-a-profile": (services("kv1") | services("kv2 kv3", profiles=["a"]), services("kv4", profiles=["b"])),
 }
