@@ -209,7 +209,7 @@ class _LevelChecker:
             ]
         # In a serial order, appends that no transaction read may come in any order.
         must_order_writes = level.snapshots if self._transactions.table.are_lists else level.last_kind == RW
-        if self._is_undecided(level) and must_order_writes:
+        if self._is_undecided(level) and must_order_writes and self._transactions.has_write_conflicts:
             graph = self._order_writes(graph)
         if self._is_undecided(level) and level.last_kind == WR and level.atomic_for != NO_READS:
             self._decide_atomic_visibility(graph)

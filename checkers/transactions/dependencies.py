@@ -42,6 +42,7 @@ class Transactions:
     """
 
     can_be_scanned = True  # whether `scan_table` reads the same steps as `parse`
+    has_write_conflicts = True  # whether snapshot isolation forbids two writers of a key to overlap
 
     def __init__(
         self, history: History, are_lists: bool, meter: Meter, initial: Store = frozenset(), dirty: bool = False

@@ -111,7 +111,7 @@ class LevelGraph:
         commits = commits[:count]
 
         if self.level.last_kind == RW:
-            explains = schedule.verify_snapshot_reads(table, events)
+            explains = schedule.verify_snapshot_reads(table, events, self.transactions.has_write_conflicts)
         elif self.level.last_kind == WR:
             explains = schedule.verify_committed_reads(table, commits, versions.seen)
         else:

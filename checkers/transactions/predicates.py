@@ -2,10 +2,15 @@
 
 Each row is a list of its own, to which its insert appends. A select reads every row that anyone may have inserted into
 its group. No row is inserted twice or deleted, so an absent row can only be one that has not been inserted yet.
+
+A read of each absent row would take quadratic time. So the rows of a group are the leaves of a tree, whose inner nodes
+are called blocks. A block is a list too: an insert appends to every block above its row, and a select that misses a
+whole block reads it as empty. This gives the same dependencies, with O(log n) steps for each row in the history.
 """
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 
@@ -25,44 +30,116 @@ from splitbrain.checkers.transactions.dependencies import Transactions
 from splitbrain.checkers.transactions.kernels.dependencies import RW, WR
 from splitbrain.checkers.transactions.levels import Cycle, Level, Link
 
+_FANOUT = 8
+"""The most children of a node. A group with no more rows than this has no blocks."""
+
+
+class _RowTree:
+    """The rows of one group. A block is the `range` of its rows' positions, which equals no value of a history."""
+
+    def __init__(self, rows: Iterable[State] = ()) -> None:
+        self._rows = list(dict.fromkeys(rows))
+        self._positions = {row: position for position, row in enumerate(self._rows)}
+        self._top_size = 1  # the number of rows under each child of the root
+        while self._top_size * _FANOUT < len(self._rows):
+            self._top_size *= _FANOUT
+
+    def list_blocks_above(self, row: State) -> Iterator[range]:
+        """Yield the blocks that contain the row."""
+        if row not in self._positions:
+            return
+        size = self._top_size
+        while size > 1:
+            start = self._positions[row] // size * size
+            yield range(start, start + size)
+            size //= _FANOUT
+
+    def cover(self, single_rows: Iterable[State]) -> Iterator[State]:
+        """Yield the fewest rows and blocks that make up the group, such that no block has one of `single_rows`."""
+        singles = sorted(self._positions[row] for row in single_rows if row in self._positions)
+        return self._cover_children(0, self._top_size, singles)
+
+    def _cover_children(self, first: int, size: int, singles: Sequence[int]) -> Iterator[State]:
+        """Cover the node that begins at the position `first`, and whose children have `size` rows each."""
+        end = min(first + size * _FANOUT, len(self._rows))
+        if size == 1:
+            yield from self._rows[first:end]
+            return
+        for start in range(first, end, size):
+            has_single = bisect_left(singles, start) < bisect_left(singles, start + size)
+            if has_single:
+                yield from self._cover_children(start, size // _FANOUT, singles)
+            else:
+                yield range(start, start + size)
+
 
 class PredicateTransactions(Transactions):
-    """Transactions whose steps are on single rows, with the key (group, row). The history stays as it was recorded."""
+    """Transactions whose steps have the key (group, row) or (group, block). The history stays as it was recorded."""
 
     can_be_scanned = False
+    has_write_conflicts = False  # a row has one writer, and inserts into a block commute
 
     @cached_property
-    def _rows(self) -> dict[object, dict[State, None]]:
-        """The rows of each group. All have the row UNSET, which stays absent, so that every select leaves a step."""
-        rows: dict[object, dict[State, None]] = defaultdict(lambda: {UNSET: None})
+    def _trees(self) -> dict[object, _RowTree]:
+        """The rows of each group that are known to be committed. To miss any other row orders nothing."""
+        selected: set[tuple[object, State]] = set()
+        attempts = []
         for op in self.history:
-            if op.status == "fail":
-                continue
+            inserted = []
             with suppress(ModelError):  # it is raised again, with its location, when the table is built
-                for action, group, row in parse_predicate_steps(op):
+                for action, group, value in parse_predicate_steps(op):
                     if action != "r":
-                        rows[op.key, group][row] = None
-        return rows
+                        inserted.append(((op.key, group), value))
+                    elif value is not UNSET:
+                        selected.update(((op.key, group), row) for row in value)
+            attempts.append((op.status, inserted))
+
+        committed = defaultdict(list)
+        for status, inserted in interruptible(attempts):
+            if status == "ok" or (status == "info" and not selected.isdisjoint(inserted)):
+                for group, row in inserted:
+                    committed[group].append(row)
+        return defaultdict(_RowTree, {group: _RowTree(rows) for group, rows in committed.items()})
 
     def parse(self, operation: Operation) -> list[TransactionStep]:
-        return [part for step in parse_predicate_steps(operation) for part in self._split_by_row(operation, step)]
+        return [part for _, parts in self._split_steps(operation) for part in parts]
 
     def recorded_step(self, step: int) -> TransactionStep:
         owner = self.owner(step)
-        op = self.operation(owner)
-        origins = [recorded for recorded in parse_predicate_steps(op) for _ in self._split_by_row(op, recorded)]
+        origins = [recorded for recorded, parts in self._split_steps(self.operation(owner)) for _ in parts]
         return origins[int(step - self.table.first_step[owner])]
 
-    def _split_by_row(self, operation: Operation, step: TransactionStep) -> Iterator[TransactionStep]:
-        """Yield the steps on single rows that stand for an insert or a select."""
-        action, group, value = step
-        if action != "r" or value is UNSET:
-            yield TransactionStep(action, (group, value), value)
-            return
-        # A select may visit its rows in any order. With the absent ones first, it violates the fewest levels.
-        counts = Counter(value)
-        for row in [*(row for row in self._rows[operation.key, group] if row not in counts), *counts]:
-            yield TransactionStep(action, (group, row), (row,) * counts[row])
+    def _split_steps(self, operation: Operation) -> Iterator[tuple[TransactionStep, Iterator[TransactionStep]]]:
+        """Yield each insert and select, with the steps on rows and blocks that stand for it."""
+        steps = parse_predicate_steps(operation)
+        # To miss a row that the same transaction inserts or selects has rules of its own, so no block may hide it.
+        touched = defaultdict[State, set[State]](set)
+        for action, group, value in steps:
+            if action != "r":
+                touched[group].add(value)
+            elif value is not UNSET:
+                touched[group].update(value)
+
+        for step in steps:
+            yield step, _split_step(step, self._trees[operation.key, step.key], touched[step.key])
+
+
+def _split_step(step: TransactionStep, tree: _RowTree, single_rows: Iterable[State]) -> Iterator[TransactionStep]:
+    """Yield the steps that stand for an insert or a select. A select reads `single_rows` one by one."""
+    action, group, value = step
+    if action != "r" or value is UNSET:
+        for target in (value, *tree.list_blocks_above(value)):
+            yield TransactionStep(action, (group, target), value)
+        return
+
+    counts = Counter(value)
+    # No transaction inserts the row UNSET. With it, even a select of an empty group leaves a step.
+    absent = [UNSET, *(target for target in tree.cover(single_rows) if target not in counts)]
+    # A select may visit its rows in any order. With the absent ones first, it violates the fewest levels.
+    for target in absent:
+        yield TransactionStep(action, (group, target), ())
+    for row, count in counts.items():
+        yield TransactionStep(action, (group, row), (row,) * count)
 
 
 class PredicateProofs(ProofBuilder):
@@ -103,6 +180,12 @@ class PredicateProofs(ProofBuilder):
     def _explain_edge(self, link: Link) -> Dependency:
         edge = super()._explain_edge(link)
         return edge if edge.key is None else replace(edge, key=edge.key[0])
+
+    def _explain_rw(self, link: Link) -> tuple[bool, str]:
+        holds, why = super()._explain_rw(link)
+        select = self._transactions.recorded_step(link.before_step)
+        insert = self._transactions.recorded_step(link.after_step)
+        return holds and insert.value not in select.value, why
 
     def _describe_read(self, read: int, around: int | None = None) -> str:
         _, group, rows = self._transactions.recorded_step(read)

@@ -56,8 +56,11 @@ def verify_outcomes_and_order(table: Table, schedule: Words, time: Word) -> Bool
 
 
 @cython.ccall
-def verify_snapshot_reads(table: Table, schedule: Words) -> Bool:
-    """Return whether every read shows its snapshot and its own writes, and no two writers of a key overlap."""
+def verify_snapshot_reads(table: Table, schedule: Words, has_write_conflicts: Bool) -> Bool:
+    """Return whether every read shows its snapshot and its own writes, and no two writers of a key overlap.
+
+    Without `has_write_conflicts`, they may overlap. Their key must then be read only by others, and only as empty.
+    """
     position = make_array(len(table.key), NONE)  # of each write among those of its key
     writer, written, committed = make_array(table.keys, NONE), make_array(table.keys), make_array(table.keys)
     for event in interruptible(schedule):
@@ -67,7 +70,7 @@ def verify_snapshot_reads(table: Table, schedule: Words) -> Bool:
             if table.action[step] == WRITE and event < 0:
                 writer[key], committed[key] = NONE, written[key]
             elif table.action[step] == WRITE:
-                if writer[key] != NONE and writer[key] != transaction:
+                if has_write_conflicts and writer[key] != NONE and writer[key] != transaction:
                     return False
                 writer[key], position[step] = transaction, written[key]
                 written[key] += 1

@@ -9,6 +9,7 @@ import pytest
 from splitbrain.checkers import Budget, check, formats, models
 from splitbrain.checkers.budget import Meter
 from splitbrain.checkers.lost_writes import find_lost_writes
+from splitbrain.checkers.transactions import predicates
 from splitbrain.harness.workloads.transactions import Predicate
 from support.transaction_notation import history
 
@@ -126,7 +127,8 @@ def holds(made, level):
 @pytest.mark.rotated
 @pytest.mark.integration
 @pytest.mark.parametrize("seeds", [120, pytest.param(2000, marks=pytest.mark.slow)])
-def test_verdicts_agree_with_brute_force(seeds):
+def test_verdicts_agree_with_brute_force(seeds, monkeypatch):
+    monkeypatch.setattr(predicates, "_FANOUT", 2)  # so that these small groups have blocks
     met = set()
     for seed in range(seeds):
         made = draw_history(Random(seed))
@@ -135,3 +137,33 @@ def test_verdicts_agree_with_brute_force(seeds):
         assert check(made, "predicate", engine="reference").verdict == expected[0], seed
         met.add(expected.count("valid"))
     assert len(met) == len(LEVELS) + 1
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("level", ["read-atomic", "monotonic-atomic-view", "repeatable-read"])
+def test_blocks_change_no_level(level, monkeypatch):
+    for seed in range(100):
+        made = draw_history(Random(seed))
+        strongest = []
+        for fanout in (2, 100):
+            monkeypatch.setattr(predicates, "_FANOUT", fanout)
+            strongest.append(check(made, "predicate", isolation=level).isolation.strongest)
+        assert strongest[0] == strongest[1], seed
+
+
+@pytest.mark.parametrize("is_seen", [False, True])
+@pytest.mark.parametrize("outcome", ["", " (failed)", " (no answer)"])
+def test_a_select_has_no_step_for_each_row_that_it_misses(outcome, is_seen):
+    rows = list(range(200))
+    lines = [line for row in rows for line in (f"insert x {row}{outcome}", "select x []")]
+    if is_seen:
+        lines.append(f"select x {rows}")
+    table = predicates.PredicateTransactions(history(*lines), True, Meter(Budget())).table
+    assert len(table.key) < 10 * len(lines)
+
+
+def test_a_row_that_is_missed_within_a_block_is_named():
+    later = [f"then insert x {row}" for row in range(1, 100)]
+    anomaly = check(history("insert x 0", "then select x []", *later), "predicate").anomaly
+    assert anomaly.rule == "G-single-realtime"
+    assert [txn.steps for txn in anomaly.window] == ["insert x 0", "select x []"]
