@@ -31,20 +31,31 @@ from splitbrain.harness.systems.run_state import create_random
 _ISOLATION_LEVELS = {"serializable": "strict-serializable", "snapshot-isolation": "strong-snapshot-isolation"}
 _FLAGS: Mapping[tuple[str, object], Sequence[str]] = {
     ("sync", "no"): ["--unsafe-no-fsync"],
-    ("snapshots", "frequent"): ["--snapshot-count=50", "--max-wals=2"],
+    # By default, etcd keeps 5,000 entries behind a snapshot, so a follower rarely needs one.
+    ("snapshots", "frequent"): ["--snapshot-count=50", "--max-wals=2", "--snapshot-catchup-entries=10"],
     ("elections", "fast"): ["--heartbeat-interval=50", "--election-timeout=500"],  # half the defaults
     ("compaction", "frequent"): ["--auto-compaction-retention=1s"],
-    ("batches", "tiny"): ["--experimental-compaction-batch-limit=1", "--backend-batch-interval=1s"],
-    ("progress", "periodic"): ["--experimental-watch-progress-notify-interval=100ms"],
+    ("batches", "tiny"): ["--compaction-batch-limit=1", "--backend-batch-interval=1s"],
+    ("progress", "periodic"): ["--watch-progress-notify-interval=100ms"],
 }
-_WITH_SHORT_LOG = """\
-for flag in --snapshot-catchup-entries=10 --experimental-snapshot-catchup-entries=10; do
-    "$0" "$flag" --version >/dev/null 2>&1 && exec "$0" "$@" "$flag"
+_RENAMED_FLAGS = ("--snapshot-catchup-entries", "--compaction-batch-limit", "--watch-progress-notify-interval")
+_WITH_KNOWN_FLAGS = f"""\
+knows() {{ "$0" "$1" --version >/dev/null 2>&1; }}
+for flag; do
+    shift
+    case ${{flag%%=*}} in {"|".join(_RENAMED_FLAGS)})
+        knows "$flag" || flag=--experimental-${{flag#--}}
+    esac
+    case $flag in --experimental-snapshot-catchup-entries=*)
+        knows "$flag" || continue
+    esac
+    set -- "$@" "$flag"
 done
 exec "$0" "$@"
 """
-"""By default, etcd keeps 5,000 entries behind a snapshot, so a follower rarely needs one. The flag came in 3.5.14 and
-was renamed in 3.6. Only the node's own program can tell, and `--help` does not list it reliably.
+"""Starts etcd with `_RENAMED_FLAGS` as it spells them: they need the prefix `experimental` before 3.6, and must not
+have it from 3.7 on. Only the node's own program can tell, and `--help` does not list them reliably. Before 3.5.14,
+snapshots can be frequent, but there is no flag for the entries behind them.
 """
 
 _ADMIN_TIMEOUT_S = 1.0
@@ -130,15 +141,16 @@ class Etcd(InstalledSystem):
         clients = f"http://{node.address}:{node.port}"
         peers = _format_peer_url(node)
         cluster = ",".join(f"{peer.name}={_format_peer_url(peer)}" for peer in nodes)
-        has_frequent_snapshots = self.tuning.get("snapshots") == "frequent"
+        flags = [flag for setting in self.tuning.items() for flag in _FLAGS.get(setting, ())]
+        has_renamed_flags = any(flag.startswith(_RENAMED_FLAGS) for flag in flags)
         return [
-            *(["sh", "-c", _WITH_SHORT_LOG] if has_frequent_snapshots else []),
+            *(["sh", "-c", _WITH_KNOWN_FLAGS] if has_renamed_flags else []),
             *("etcd", "--name", node.name, "--data-dir", node.data, "--initial-cluster", cluster),
             *("--listen-client-urls", clients, "--advertise-client-urls", clients),
             *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers),
             *(["--initial-cluster-state=existing"] if node.joins else []),
             "--strict-reconfig-check=false",  # or members can change only after 5 s without any fault
-            *(flag for setting in self.tuning.items() for flag in _FLAGS.get(setting, ())),
+            *flags,
         ]
 
     def variables(self, node: NodeLocation, nodes: Sequence[NodeLocation]) -> Mapping[str, str]:

@@ -139,6 +139,28 @@ def test_a_watch_of_nats_reports_the_events_that_the_server_repeats(nats_node, m
     assert asyncio.run(watch_across_a_lost_consumer(nats_node, early_count=1)) == [3, 4, 4, 5]
 
 
+def test_a_watch_of_nats_reports_a_start_that_the_server_has_lowered(nats_node):
+    """One node that is asked for a future revision stands for a replica that lags."""
+    system = Nats()
+    system.workload_calls = ("put", "watch")
+    system.form([nats_node])
+
+    async def watch_after_2():
+        async with asyncio.timeout(60), AsyncExitStack() as stack:
+            client = NatsClient(nats_node, direct=False)
+            stack.push_async_callback(client.close)
+            await client.put(0, "a", 1)
+            events = (await client.watch(0, 0, 2))["events"]
+            await client.put(0, "a", 2)
+            await client.put(0, "a", 3)
+            while [3, "a", 3] not in events:
+                events += (await client.watch(0, 0, None))["events"]
+            return [revision for revision, _, _ in events]
+
+    version = tuple(map(int, system.query_version(nats_node).split(".")[:2]))
+    assert asyncio.run(watch_after_2()) == ([2, 3] if version < (2, 11) else [3])
+
+
 @pytest.mark.parametrize(("stored", "expected", "result", "after"), [(1, True, Mismatch(1), 1), ([1], (1,), True, 2)])
 def test_a_cas_of_redis_succeeds_exactly_if_the_value_was_replaced(stored, expected, result, after, tmp_path):
     with (
