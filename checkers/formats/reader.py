@@ -33,9 +33,9 @@ from splitbrain.checkers.formats.mapping.fields import FieldMapper
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.events import Recording
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Process
 from splitbrain.checkers.history.sorting import Disorder, TimeOrder, classify_disorder, has_collapsed_times
+from splitbrain.checkers.history.steps import has_log_steps
 from splitbrain.checkers.history.timestamps import add_time_zone
 from splitbrain.checkers.models.properties import has_self_parsed_replies
 from splitbrain.checkers.models.transactions import has_appends

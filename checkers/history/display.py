@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from splitbrain.checkers.history.log_steps import has_log_steps
+from splitbrain.checkers.history.steps import has_log_steps
 from splitbrain.checkers.history.values import FrozenList
 
 MAX_STRING_LENGTH = 60

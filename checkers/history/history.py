@@ -34,7 +34,6 @@ from splitbrain.checkers.history.columnar.events import Pairs, Recording
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.columnar.values import nesting_depth
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, raise_recursion_limit, too_deep_message
-from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import (
     NEMESIS,
     NEVER,
@@ -45,6 +44,7 @@ from splitbrain.checkers.history.operation import (
     Operation,
     is_mismatch,
 )
+from splitbrain.checkers.history.steps import has_log_steps
 from splitbrain.checkers.history.values import PLAIN, NotAValueError, freeze
 
 if TYPE_CHECKING:

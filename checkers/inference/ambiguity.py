@@ -20,6 +20,7 @@ from splitbrain.checkers.formats.mapping.fields import QUERIES
 from splitbrain.checkers.formats.reader import LoadedHistory
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.display import format_value, format_values, one_line
+from splitbrain.checkers.history.steps import normalize_action
 from splitbrain.checkers.history.values import Boolean, to_json_value
 from splitbrain.checkers.inference.check import MAX_OPERATIONS_FOR_HINT, ModelCheck, ModelResult
 from splitbrain.checkers.inference.recheck import recheck, reload
@@ -239,7 +240,7 @@ def _is_committed_write(op: Operation) -> bool:
     if op.f != "txn" or op.status != "ok":
         return False
     steps = op.value or op.result or ()
-    return any(str(step[0]).removeprefix(":") not in ("r", "read", "poll", "select") for step in steps)
+    return any(normalize_action(step[0]) not in ("r", "read", "poll", "select") for step in steps)
 
 
 def _explain_vacuous_history(loaded: LoadedHistory, model: str) -> str:

@@ -43,6 +43,8 @@ MEANINGS_BY_MODEL: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("queue", "stack", "priority-queue"), (SIZE, STATUS)),
 }
 """What the updates of each model can be checked to return. Their results can always be ignored."""
+_MISSING_VALUES: Final = {"kv": "", "counter": 0}
+"""What a reply of null stands for, in the models whose states are never null."""
 
 
 def apply_meanings(history: History, model: Model, meanings: Mapping[str, str]) -> tuple[History, Model]:
@@ -156,7 +158,7 @@ def _is_right_result(model: Model, meaning: str, op: Operation, before: State, a
     old = _value_in(model, before)
     new = _value_in(model, after)
     if meaning in (PREVIOUS, CURRENT):
-        result = "" if op.result is None and model.name == "kv" else op.result
+        result = _MISSING_VALUES.get(model.name) if op.result is None else op.result
         return freeze(result) == freeze(old if meaning == PREVIOUS else new)
     if meaning == SIZE:
         return isinstance(new, str | tuple | frozenset) and str(op.result) == str(len(new))

@@ -4,6 +4,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from itertools import accumulate
+from types import NoneType
 from typing import ClassVar
 
 from msgspec.structs import replace
@@ -66,14 +67,31 @@ def _normalize_counter(history: History, model: Model) -> History:
     if has_floats:
         converted = [replace(op, value=as_integer(op.value), result=as_integer(op.result)) for op in history]
         history = replace_operations(history, converted)
-    return normalize_replies(history, model, synonyms={FINAL_READ: "read"}, acknowledged="add")
+    history = normalize_replies(history, model, synonyms={FINAL_READ: "read"}, acknowledged="add")
+    return _replace_null_totals(history)
+
+
+def _replace_null_totals(history: History) -> History:
+    """Return the history with 0 for each read of null, which is how stores report a counter that does not exist."""
+    types = {type(op.result) for op in interruptible(history.columns.kinds) if _is_answered_read(op)}
+    if NoneType not in types:
+        return history
+    if int not in types and len(types) > 1:
+        # The client records every total in a wrong type. A 0 among them would put the blame on the system.
+        return history
+    operations = list(history)
+    for index, op in enumerate(operations):
+        if _is_answered_read(op) and op.result is None:
+            operations[index] = replace(op, result=0, echoed=False)
+    return replace_operations(history, operations)
+
+
+def _is_answered_read(op: Operation) -> bool:
+    return op.f == "read" and op.status == "ok"
 
 
 class _CounterSchema(Schema):
     result_types: ClassVar = {"read": (NUMBER,), "add": (NUMBER, NULL)}
-
-    def list_insertion_flags(self, op: Operation) -> list[bool]:
-        return [op.value > 0] if op.f == "add" and type(op.value) is int and op.value != 0 else []
 
     def without_mistyped(self, op: Operation, is_well_typed: Callable[[object], bool]) -> Operation | None:
         return replace(op, result=None) if op.f == "add" else None

@@ -13,8 +13,8 @@ from splitbrain.checkers.damaged_values import describe_damage
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.columnar.operations import RecordedOperations
 from splitbrain.checkers.history.display import READ_OPERATIONS
-from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.steps import has_log_steps
 from splitbrain.checkers.history.values import Boolean, Map, as_integer
 from splitbrain.checkers.models.lock import parse_token
 from splitbrain.checkers.models.model import ModelError
@@ -226,13 +226,13 @@ def _fits_set(ops: Operations) -> bool:
 
 
 def _fits_counter(ops: Operations) -> bool:
-    """Return whether only integers are added, and reads return either only numbers or only null."""
+    """Return whether only integers are added, and reads return only numbers and null."""
     added = all(type(value) is int or type(as_integer(value)) is int for value in _arguments(ops, "add"))
     read = _read_results(ops)
     # An `add` that returns a boolean suggests a set, unless the reads show otherwise.
     allowed = (int, float, Boolean) if any(map(_is_number, read)) else (int, float)
     reported = all(op.echoed or op.result is None or type(op.result) in allowed for op in _successful(ops, "add"))
-    return added and reported and (all(map(_is_number, read)) or all(result is None for result in read))
+    return added and reported and all(result is None or _is_number(result) for result in read)
 
 
 def _fits_kv(ops: Operations) -> bool:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.steps import normalize_action
 from splitbrain.checkers.models.hints import Observation, Update, stale_read_finder
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import (
@@ -103,13 +104,8 @@ def _is_micro_op(step: object) -> bool:
     """Return whether `step` is [read, name], [read, name, value] or [write, name, value], in any accepted spelling."""
     if not isinstance(step, tuple) or len(step) not in (2, 3):
         return False
-    spelled = _action_name(step[0])
+    spelled = normalize_action(step[0])
     return spelled in READS or (spelled in WRITES and len(step) == 3)
-
-
-def _action_name(name: object) -> str:
-    """Return the action of a micro-operation as a string without a leading colon."""
-    return str(name).removeprefix(":")
 
 
 def _pairs(value: tuple[tuple[State, State], ...] | Mapping[State, State]) -> Sequence[tuple[State, State]]:
@@ -119,7 +115,7 @@ def _pairs(value: tuple[tuple[State, State], ...] | Mapping[State, State]) -> Se
 
 def strip_null_read(step: object) -> object:
     """Drop the result of a read micro-operation if it is null, so that the read constrains nothing."""
-    if isinstance(step, list) and len(step) == 3 and step[2] is None and _action_name(step[0]) in READS:
+    if isinstance(step, list) and len(step) == 3 and step[2] is None and normalize_action(step[0]) in READS:
         return step[:2]
     return step
 
@@ -161,7 +157,7 @@ def _parse_transaction(value: object, reported: bool) -> list[MicroOp]:
     return [
         MicroOp(writes, step[1], step[2] if writes or (reported and len(step) == 3) else UNSET)
         for step in value
-        for writes in [_action_name(step[0]) in WRITES]
+        for writes in [normalize_action(step[0]) in WRITES]
     ]
 
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import Operation
+from splitbrain.checkers.history.steps import normalize_action
 from splitbrain.checkers.models.hooks import Hooks
 from splitbrain.checkers.models.model import ILLEGAL, Illegal, Model, ModelError, State, freeze_initial
 from splitbrain.checkers.models.schema import LIST, NULL, Field, Schema
@@ -82,7 +83,7 @@ def get_action(step: object, actions: Actions = _ACTIONS) -> str | None:
     """Return the canonical action of a transaction step, or None if the step is malformed."""
     if not isinstance(step, tuple | list) or len(step) not in (2, 3):
         return None
-    return actions.get(str(step[0]).removeprefix(":"))
+    return actions.get(normalize_action(step[0]))
 
 
 def parse_steps(steps: object, are_lists: bool, actions: Actions = _ACTIONS) -> list[TransactionStep]:

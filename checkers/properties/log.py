@@ -12,8 +12,8 @@ from graphlib import CycleError, TopologicalSorter
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.history.log_steps import SEEK
 from splitbrain.checkers.history.operation import Process
+from splitbrain.checkers.history.steps import SEEK
 from splitbrain.checkers.models import Model, ModelError
 from splitbrain.checkers.models.anomaly_names import AnomalyName
 from splitbrain.checkers.properties.findings import Caveat, Contradiction, Finding, Undecided, require_written_type

@@ -13,9 +13,9 @@ from msgspec import Struct
 from splitbrain.checkers.budget import interruptible
 from splitbrain.checkers.history import NEVER, History, Key
 from splitbrain.checkers.history.columnar.operations import iter_outlines
-from splitbrain.checkers.history.log_steps import KEYS, SEEK, WITH_STEPS
 from splitbrain.checkers.history.operation import Operation, Process, Status
-from splitbrain.checkers.history.values import PLAIN, Map, Word, as_integer, freeze
+from splitbrain.checkers.history.steps import KEYS, SEEK, WITH_STEPS, normalize_action
+from splitbrain.checkers.history.values import PLAIN, Map, as_integer, freeze
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.properties.rows import Row, list_rows
 
@@ -24,7 +24,6 @@ _LISTS = (tuple, list)
 _MAPS = (Map, dict)
 BEGINNING = -NEVER  # the offset to which a consumer seeks
 _ANY_LOG = object()
-_SEND, _POLL = (frozenset({name, f":{name}", Word(f":{name}")}) for name in ("send", "poll"))
 _PLAIN_FORM = "append returns an integer offset, and poll takes an offset and returns [[offset, value], ...]"
 _STEPS_FORM = (
     "steps are [send key value], which returns [offset value], and [poll], which returns {key [[offset value]]}"
@@ -158,7 +157,8 @@ class Logs:
             raise ValueError("each step has its own key and its own reply")
         for number, step in enumerate(steps):
             reply = replies[number]  # `zip(strict=True)` would take a second for a million operations
-            if step[0] in _SEND:
+            action = normalize_action(step[0])
+            if action == "send":
                 _, key, value = step
                 _, _, sent = reply
                 offset, echo = (None, sent) if sent == value else sent
@@ -166,7 +166,7 @@ class Logs:
                     raise ValueError("the reply is for another value")
                 self._add_append(op, key, value, offset)
                 sends += 1
-            elif step[0] in _POLL:
+            elif action == "poll":
                 self._add_poll_step(op, reply)
                 polls += 1
             else:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from msgspec import Struct, ValidationError, convert
+from msgspec import Struct, ValidationError
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.checkers.models.properties import FINAL_WATCH
-from splitbrain.checkers.properties.watch.operations import UNBOUNDED, WatchReply
+from splitbrain.checkers.properties.watch.operations import UNBOUNDED, WatchReply, convert_reply
+from splitbrain.checkers.properties.watch.revisions import normalize_revision
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.generator import (
     PENDING,
@@ -103,7 +104,7 @@ class Streams(Struct, frozen=True):
         """Note the revision of a write, if the system returns it. A put becomes the new marker."""
         if event.type != "ok":
             return self
-        revision = event.value if type(event.value) is int else 0  # `True` is no revision
+        revision = parse_revision(event)
         streams = self._add_revision(revision)
         if event.f != "put":
             return streams
@@ -156,10 +157,16 @@ def rebuild_streams(pace: Pace) -> list[Streams]:
     return list(by_key.values())
 
 
+def parse_revision(event: Event) -> int:
+    """Return the revision that a successful write has returned, or 0 if there is none."""
+    revision = normalize_revision(event.value)
+    return revision if type(revision) is int else 0  # `True` is no revision
+
+
 def parse_reply(event: Event) -> WatchReply | None:
     """Return the reply of a successful poll. The check reports a malformed one."""
     try:
-        return convert(event.value, WatchReply) if event.type == "ok" else None
+        return convert_reply(event.value, WatchReply) if event.type == "ok" else None
     except ValidationError:
         return None
 

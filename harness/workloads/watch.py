@@ -18,7 +18,7 @@ from dataclasses import replace as replace_result
 from functools import partial
 from typing import ClassVar
 
-from msgspec import Struct, ValidationError, convert, to_builtins
+from msgspec import Struct, ValidationError, to_builtins
 from msgspec.structs import replace
 
 from splitbrain.checkers import check
@@ -26,7 +26,7 @@ from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import Event, History, Key, Process
 from splitbrain.checkers.models.properties import FINAL_WATCH, REDELIVERS, SESSION_SCANS
 from splitbrain.checkers.properties.rows import list_rows
-from splitbrain.checkers.properties.watch.operations import ScanReply
+from splitbrain.checkers.properties.watch.operations import ScanReply, convert_reply
 from splitbrain.checkers.result import Result, Verdict
 from splitbrain.harness.clients.base import ANSWERS, Client, Definite, HasOptionalMethods
 from splitbrain.harness.generator import (
@@ -65,6 +65,7 @@ from splitbrain.harness.workloads.streams import (
     Slot,
     Streams,
     parse_reply,
+    parse_revision,
     rebuild_streams,
 )
 
@@ -274,7 +275,7 @@ async def _probe_watch(probe: Probe, perform: Perform) -> None:
 
 def _parse_scan(state: object) -> ScanReply | None:
     try:
-        return convert(state, ScanReply)
+        return convert_reply(state, ScanReply)
     except ValidationError:
         return None
 
@@ -292,8 +293,7 @@ def _expect_writes(events: Sequence[Event]) -> FindMissing:
                 deleted[event.key].add(event.value)
         elif event.type == "ok":
             put[event.key].update(_list_written_names(invocations[event.process]))
-            if type(event.value) is int:
-                revisions[event.key] = max(event.value, revisions[event.key])
+            revisions[event.key] = max(parse_revision(event), revisions[event.key])
 
     def find_missing(key: Key, state: object) -> Missing | None:
         scan = _parse_scan(state)

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from splitbrain.checkers.formats.batches import Batch, NumberedEvents
 from splitbrain.checkers.formats.edn.parser import Pair
 from splitbrain.checkers.history.display import format_value
-from splitbrain.checkers.history.log_steps import has_log_steps
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
+from splitbrain.checkers.history.steps import has_log_steps, normalize_action
 
 Keyed = Literal["auto", "yes", "no"]
 SAMPLE_INVOCATIONS = 1000  # how many invocations decide whether values are keyed
@@ -211,7 +211,7 @@ def is_transaction(value: object) -> bool:
 
 def _is_step(value: object) -> bool:
     """Return whether the value is a step of a transaction, such as [:r 1 nil]."""
-    return isinstance(value, list) and len(value) in (2, 3) and str(value[0]).removeprefix(":") in STEP_ACTIONS
+    return isinstance(value, list) and len(value) in (2, 3) and normalize_action(value[0]) in STEP_ACTIONS
 
 
 def _is_keyed_reply(call: Event, reply: Event) -> bool:

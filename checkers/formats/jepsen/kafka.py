@@ -10,8 +10,8 @@ from itertools import islice
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.batches import Batch, NumberedEvents
-from splitbrain.checkers.history.log_steps import KEYS, SEEK, has_log_steps
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError
+from splitbrain.checkers.history.steps import KEYS, SEEK, has_log_steps
 
 
 def add_seek(assign: Event, seeks: bool | None) -> Event:

@@ -14,6 +14,7 @@ from splitbrain.checkers.formats.detect import Format
 from splitbrain.checkers.formats.jepsen.independent import Keyed
 from splitbrain.checkers.history.operation import Event
 from splitbrain.checkers.models.multi_register import strip_null_read
+from splitbrain.checkers.models.properties import FINAL_READ
 
 FailedCas = Literal["auto", "observe", "ignore"]
 NilRead = Literal["value", "unknown"]
@@ -81,7 +82,7 @@ def apply_conventions(events: Sequence[Event], conventions: Conventions) -> list
     """Return the events with failed cas and nil reads translated to the native format."""
     failed_cas = conventions.failed_cas
     nil_read = conventions.nil_read
-    names = ("cas",) if nil_read == "value" else ("cas", "read", "txn")
+    names = ("cas",) if nil_read == "value" else ("cas", "read", FINAL_READ, "txn")
     return [_translate(e, failed_cas, nil_read) if e.f in names and e.type != "invoke" else e for e in events]
 
 
@@ -92,7 +93,7 @@ def _translate(event: Event, failed_cas: FailedCas, nil_read: NilRead) -> Event:
     if event.f == "cas" and failed_cas == "ignore" and _is_refusal(event):
         return replace(event, type="fail", error="ignored", actual=UNSET)
     if event.type == "ok" and nil_read == "unknown":
-        if event.f == "read" and event.value is None:
+        if event.f in ("read", FINAL_READ) and event.value is None:
             return replace(event, type="info")
         if event.f == "txn" and isinstance(event.value, list):
             return replace(event, value=[strip_null_read(step) for step in event.value])

@@ -21,7 +21,6 @@ from splitbrain.checkers.history.columnar.codes import FAIL, INFO, INVOKE, NONE_
 from splitbrain.checkers.history.columnar.values import ValueTable
 from splitbrain.checkers.history.display import UPDATES
 from splitbrain.checkers.history.limits import DEFAULT_LIMITS, FileLimits
-from splitbrain.checkers.history.log_steps import WITH_STEPS, has_log_steps
 from splitbrain.checkers.history.operation import (
     MISSING,
     NEMESIS,
@@ -31,6 +30,7 @@ from splitbrain.checkers.history.operation import (
     Key,
     is_mismatch,
 )
+from splitbrain.checkers.history.steps import WITH_STEPS, has_log_steps
 from splitbrain.checkers.history.timestamps import EXPECTED_TIME_FORMAT, TimeFormats, parse_timestamp, to_nanoseconds
 from splitbrain.checkers.history.values import PLAIN, NotAValueError, exact_key
 from splitbrain.checkers.kernels.c_types import Words, make_array

@@ -12,6 +12,7 @@ from splitbrain.checkers.history.values import FALSE, Map
 from splitbrain.checkers.models import ModelError
 from splitbrain.checkers.models.properties import FINAL_WATCH, WATCH_POLLS
 from splitbrain.checkers.properties.rows import Row, list_rows
+from splitbrain.checkers.properties.watch.revisions import normalize_reply, normalize_revision, normalize_revision_at
 
 Name = str | int
 Value = str | int
@@ -49,6 +50,14 @@ class WatchReply(Struct, forbid_unknown_fields=True, gc=False):
     def newest(self) -> int:
         """The highest revision of the events, or 0 if there are none."""
         return max(map(_get_revision, self.events)) if self.events else 0
+
+
+def convert_reply(reply: object, form: type[_Reply]) -> _Reply:
+    """Return a `ScanReply` or a `WatchReply`. Raises ValidationError."""
+    try:
+        return convert(reply, form)
+    except ValidationError:  # most replies have integers, and are spared the copy
+        return convert(normalize_reply(reply), form)
 
 
 class Call(Struct, gc=False, eq=False):
@@ -160,6 +169,8 @@ class Directory:
         has_failed = row.status == "fail"
         if row.status == "ok":
             result = row.result
+            if result != row.value:  # a delete of the name "3" may only repeat it
+                result = normalize_revision(result)
             if type(result) is int and result > 0:
                 write.end = row.end
                 write.revision = result
@@ -193,7 +204,7 @@ class Directory:
             self.calls.append(scan)
 
     def _add_poll(self, row: Row, session: object) -> None:
-        request = convert(row.value, _WatchArgument)
+        request = convert(normalize_revision_at(row.value, 1), _WatchArgument)
         reply = self._parse_reply(row, WatchReply)
         slot = (row.process, request.slot)
         stream = self._open_streams.pop(slot, None)
@@ -241,7 +252,7 @@ class Directory:
         if type(reply) is Map:  # in EDN, its keys are keywords
             reply = {str(field).removeprefix(":"): value for field, value in reply.items()}
         try:
-            return convert(reply, form)
+            return convert_reply(reply, form)
         except ValidationError as error:
             problem = f"returned {format_value(row.result)}: {error}"
             self._note_problem(row, f"{problem}; docs/watches.md describes the reply")

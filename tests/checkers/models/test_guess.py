@@ -66,7 +66,6 @@ SEVERAL: dict[str, tuple[str, list[Step]]] = {
 }
 NONE: dict[str, tuple[str, list[Step]]] = {
     "lists and numbers were read": ("counter, set", [ADD, ("read", None, [7]), ("read", None, 7)]),
-    "null and numbers were read": ("counter, set", [("read", None, None), ADD, ("read", None, 7)]),
     "texts were added, numbers read": ("counter, set", [("add", "x", None), ("read", None, 1)]),
     "texts were read": ("counter, set", [ADD, ("read", None, "7")]),
     "maps were read": ("counter, set", [ADD, ("read", None, {7: 1})]),

@@ -102,9 +102,9 @@ def test_each_rule_has_its_signature(expected, ops):
 @pytest.mark.parametrize(
     "malformed",
     [
-        *(put(result, "d", "w") for result in (True, 0, "5", [5])),
+        *(put(result, "d", "w") for result in (True, 0, "five", [5])),
         *(op("scan", None, reply) for reply in (None, [], {"items": []}, {"revision": True, "items": []})),
-        *(watch(0, ("1", "a", "x")), watch(0, (1, "a")), watch(0, through="4"), watch(0, progress=4)),
+        *(watch(0, ("one", "a", "x")), watch(0, (1, "a")), watch(0, through=4.5), watch(0, progress=4)),
     ],
 )
 def test_a_malformed_reply_gives_unknown_and_hides_no_violation(malformed):
@@ -184,3 +184,36 @@ def test_a_revision_that_goes_back_is_named_whichever_reply_comes_first(poll_ret
         Operation(process=1, f="watch", value=[0, 5], result=reply, call_time=3, return_time=poll_returns),
     ]
     assert "revision goes back" in check(history, "watch").reason
+
+
+def respell(operation, spell):
+    """Return the operation with `spell` applied to each revision. In `CASES`, only slots are integers too."""
+
+    def convert(value):
+        if isinstance(value, dict):
+            return {field: convert(item) for field, item in value.items()}
+        if isinstance(value, list | tuple):
+            return [convert(item) for item in value]
+        return spell(value) if type(value) is int else value
+
+    if "watch" in operation.f:
+        slot, after = operation.value
+        operation = replace(operation, value=[slot, convert(after)])
+    return replace(operation, result=convert(operation.result))
+
+
+@pytest.mark.parametrize("spell", [str, float])
+def test_revisions_may_be_strings_or_floats(spell):
+    for expected, ops in CASES:
+        assert judge([respell(operation, spell) for operation in ops]) == expected, ops
+
+
+@pytest.mark.parametrize("revision", ["", "1.5", "-1", "0x1", "9" * 5000, 1.5, 2.0**53, True], ids=lambda r: str(r)[:9])
+def test_what_is_not_exactly_an_integer_is_no_revision(revision):
+    assert judge([put(revision, "a", "x"), scan(1, A)]) == "unknown"
+    assert judge([put(*A), scan(revision, A)]) == "unknown"
+
+
+def test_names_and_values_that_look_like_revisions_stay_strings():
+    change = ("1", "7", "8")
+    assert judge([put(*change), op("delete", "7", "7"), watch("0", change, ("2", "7", None))]) == "valid"

@@ -236,7 +236,7 @@ def test_a_default_of_the_right_type_does_not_make_converted_values_corrupt():
 
 def test_a_counter_may_read_as_null_only_until_it_has_had_a_value():
     counted = call("add", 2), call("read", None, 2)
-    assert outcome(history(call("read"), *counted), "counter") == "client"
+    assert outcome(history(call("read"), *counted), "counter") == "valid"
     assert outcome(history(*counted, call("read")), "counter") == "invalid"
 
 
@@ -256,18 +256,10 @@ def test_a_refusal_is_corrupt_unless_a_missing_conversion_explains_it(actual, ex
 
 ADD, NULL_READ, WRITE_X = call("add", 1), call("read"), call("write", {"x": 1})
 WELL_TYPED = {
-    "counter": (ADD, call("read", None, 1)),
     "set": (call("add", 7), call("read", None, [7])),
     "multi-register": (WRITE_X, call("read", None, {"x": 1})),
 }
 SECOND_KEY = {
-    "counter is gone": ("invalid", ADD, NULL_READ),
-    "counter is gone, and was null at first": ("invalid", NULL_READ, ADD, NULL_READ),
-    "counter does not exist yet": ("client", NULL_READ, ADD),
-    "counter may not exist yet": ("client", call("add", 1, status="info"), NULL_READ),
-    "counter had a failed addition": ("client", call("add", 1, status="fail"), NULL_READ),
-    "counter is back at zero": ("client", ADD, call("add", -1), NULL_READ),
-    "counter never left zero": ("client", call("add", 0), NULL_READ),
     "multi-register is gone": ("invalid", WRITE_X, NULL_READ),
     "multi-register does not exist yet": ("client", NULL_READ, WRITE_X),
     "multi-register was cleared": ("client", WRITE_X, call("write", {"x": None}), NULL_READ),
@@ -277,6 +269,21 @@ SECOND_KEY = {
     "set reads as zero while it is empty": ("client", call("read", None, 0), ADD),
     "set reads as one of its elements": ("client", ADD, call("add", 2), call("read", None, 2)),
 }
+NULL_TOTALS = {
+    "counter is gone": ("invalid", ADD, NULL_READ),
+    "counter is gone, and was null at first": ("invalid", NULL_READ, ADD, NULL_READ),
+    "counter does not exist yet": ("valid", NULL_READ, ADD),
+    "counter may not exist yet": ("valid", call("add", 1, status="info"), NULL_READ),
+    "counter had a failed addition": ("valid", call("add", 1, status="fail"), NULL_READ),
+    "counter is back at zero": ("valid", ADD, call("add", -1), NULL_READ),
+    "counter never left zero": ("valid", call("add", 0), NULL_READ),
+}
+
+
+@pytest.mark.parametrize("case", NULL_TOTALS)
+def test_a_null_total_is_never_blamed_on_the_client(case):
+    expected, *calls = NULL_TOTALS[case]
+    assert outcome(history(*calls), "counter") == expected
 
 
 @pytest.mark.parametrize("case", SECOND_KEY)
