@@ -19,7 +19,7 @@ inputs:
 runs:
   using: composite
   steps:
-    - uses: actions/setup-python@v5
+    - uses: actions/setup-python@v7
       with:
         python-version: ${{ inputs.python }}
     # hashFiles cannot see an action outside the workspace. A wheel also depends on the C library, and its version names
@@ -36,7 +36,7 @@ runs:
         } | sha256sum)
         echo "digest=${digest%% *}" >>"$GITHUB_OUTPUT"
     - id: cache
-      uses: actions/cache/restore@v4
+      uses: actions/cache/restore@v6
       with:
         path: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
         key: splitbrain-wheel-${{ runner.os }}-${{ runner.arch }}-${{ steps.sources.outputs.digest }}
@@ -52,7 +52,7 @@ runs:
     # Saved at once, because actions/cache saves nothing after a failed campaign. A runner without a C compiler builds a
     # pure-Python wheel, which other runners should not get.
     - if: contains(steps.build.outputs.wheel, '-abi3-')
-      uses: actions/cache/save@v4
+      uses: actions/cache/save@v6
       with:
         path: ${{ runner.temp }}/splitbrain-wheel-${{ steps.sources.outputs.digest }}
         key: ${{ steps.cache.outputs.cache-primary-key }}
@@ -70,7 +70,7 @@ runs:
         BASELINE: ${{ inputs.baseline }}
         ARTEFACT: ${{ inputs.artefact }}
     - if: always()
-      uses: actions/upload-artifact@v4
+      uses: actions/upload-artifact@v7
       with:
         name: ${{ inputs.artefact }}
         path: |

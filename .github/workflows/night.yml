@@ -10,11 +10,11 @@ permissions:
 concurrency: night
 jobs:
   campaign:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/cache/restore@v4
+      - uses: actions/checkout@v7
+      - uses: actions/cache/restore@v6
         with:
           path: store
           key: splitbrain-store-${{ github.run_id }}-${{ github.run_attempt }}
@@ -24,7 +24,7 @@ jobs:
           plan: ready/night.toml
       # A cache is otherwise saved only after a success, so the next night would know nothing of a failure.
       - if: always()
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v6
         with:
           path: store
           key: splitbrain-store-${{ github.run_id }}-${{ github.run_attempt }}

@@ -8,7 +8,7 @@ permissions:
   contents: read
 jobs:
   test:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 150
     strategy:
       fail-fast: false
@@ -18,8 +18,8 @@ jobs:
           - { python: "3.12", target: test test-integration }
           - { python: "3.13", target: test test-integration }
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           # The first is for tests/test_supported_versions.py.
           python-version: |
@@ -28,6 +28,7 @@ jobs:
       - run: sudo scripts/system-packages test
       # Without this, only root can create the namespaces of the local environment.
       - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      # The tests of --env vm download Ubuntu's QEMU and kernel, as a user's first run does. Here they are never skipped.
       - run: bash .ci/run ${{ matrix.target }}
         env:
           PYTHON: python${{ matrix.python }}

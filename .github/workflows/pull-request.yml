@@ -6,10 +6,10 @@ permissions:
   contents: read
 jobs:
   campaign:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: sudo apt-get update && sudo apt-get install --yes iptables
       # Without this, only root can create the namespaces of the local environment.
       - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0

@@ -109,7 +109,7 @@ def test_gitlab_installs_what_is_checked_out():
 def test_what_failed_is_known_the_next_night():
     assert yaml(GITLAB)[".splitbrain"]["cache"]["when"] == "always"
     steps = {step["uses"]: step for step in steps_of(yaml(WORKFLOWS[1])) if "uses" in step}
-    saved, restored = steps["actions/cache/save@v4"], steps["actions/cache/restore@v4"]
+    saved, restored = steps["actions/cache/save@v6"], steps["actions/cache/restore@v6"]
     assert saved["if"] == "always()"
     assert saved["with"].items() <= restored["with"].items()
     assert saved["with"]["key"].startswith(restored["with"]["restore-keys"])
@@ -242,3 +242,11 @@ def test_a_plan_has_a_line_for_a_system_of_ones_own(plan, tmp_path):
     mine = tmp_path / plan.name
     mine.write_text(text.replace('# system = "kv.py"', f'system = "{own}"'))
     assert load_plan(mine, {}).axes.system == [str(own)]
+
+
+def test_all_workflows_name_their_runner_and_agree_on_the_version_of_each_action():
+    template = ROOT / "harness/commands/init_templates/workflow.yml.in"
+    text = "".join(path.read_text() for path in [ACTION, template, *(ROOT / ".github/workflows").iterdir()])
+    assert "-latest" not in text
+    pinned = set(re.findall(r"uses: (actions/[\w-]+)\S*@(\S+)", text))
+    assert sorted(pinned) == sorted(dict(pinned).items())
