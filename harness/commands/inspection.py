@@ -53,7 +53,7 @@ def inspect_run(artefact: Artefact, run: Path, stop: Stop, terminal: Terminal) -
         first = f"{replay_command(str(run), test)} --env {next(iter(WRAPPERS))}"
         raise UsageError(f"--at: a run in {test.environment} cannot be stopped; `{first}` finds one that can")
     if (results := read_results(run)) is None or results.origin is None or results.seed != test.seed:
-        raise UsageError(f"--at: {run} is not the directory of the finished run, whose history the replay must match")
+        raise UsageError(f"--at: {run} has no valid results.json of this run; name the directory of the finished run")
     time_ns = _parse_time_ns(at)
     end_ns = _read_end_ns(run / HISTORY)
     if end_ns is not None and time_ns > end_ns:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any, ClassVar, Protocol, TypeVar, TypeVarTuple
+from typing import Annotated, Any, ClassVar, Protocol, TypeVar, TypeVarTuple
 
 import msgspec
 
@@ -50,6 +50,10 @@ class Future(Protocol[T_contra]):
     def __await__(self) -> Any: ...  # noqa: ANN401 - the generator protocol of `await`
 
 
+_ClockReading = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
+"""A stored run is untrusted, and a much larger number would overflow a float."""
+
+
 class Origin(msgspec.Struct, frozen=True):
     """This machine's clock readings at time 0 of a history, used to convert the timestamps of logs and traces.
 
@@ -58,8 +62,8 @@ class Origin(msgspec.Struct, frozen=True):
     """
 
     clock: str
-    monotonic_ns: int
-    wall_ns: int
+    monotonic_ns: _ClockReading
+    wall_ns: _ClockReading
 
 
 class Runtime(ABC):
