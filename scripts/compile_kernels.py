@@ -195,7 +195,12 @@ def is_up_to_date(name: str, source: str) -> bool:
 def install(name: str, module: Path, source: str, destination: Path) -> None:
     """Put an extension module in place. It is renamed, since overwriting it would crash the processes that use it."""
     destination.mkdir(exist_ok=True)
-    Path(shutil.copy(module, destination / f"{name}.{os.getpid()}.tmp")).replace(destination / (name + SUFFIX))
+    draft = destination / f"{name}.{os.getpid()}.tmp"
+    try:
+        shutil.copy(module, draft)
+        draft.replace(destination / (name + SUFFIX))
+    finally:
+        draft.unlink(missing_ok=True)
     if destination == IN_CHECKOUT:
         (destination / f"{name}.txt").write_text(describe_build(source, module))
 

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import hashlib
 import io
+import re
 import secrets
 import tarfile
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
@@ -31,6 +33,8 @@ _BUILD_DEADLINE_S = 600.0
 _RETENTION_S = 24 * 3600
 _DOCKERFILE = "Dockerfile"
 _SITE_DIRECTORY = "root/opt/splitbrain"
+_STEP_IMAGE = r"(?m)^ ---> ([0-9a-f]{12})$"
+"""The last line of a step of a build, such as ` ---> 3f57d9401f8d`."""
 
 Context = Mapping[str, bytes]
 """A build context: path -> content."""
@@ -94,19 +98,37 @@ async def _query_python_abi(engine: DockerEngine, image: str) -> str:
 
 async def _build(engine: DockerEngine, context: Context, arguments: dict[str, str], tag: str, target: str = "") -> None:
     """Build the image `tag` from the context, with these build arguments, up to the stage `target` if given."""
+    from docker.errors import BuildError
 
     def build(client: DockerClient) -> None:
-        client.images.build(
-            fileobj=io.BytesIO(archive_context(context)),
-            custom_context=True,
-            buildargs=arguments,
-            target=target,
-            tag=tag,
-            rm=True,
-            forcerm=True,
-        )
+        try:
+            client.images.build(
+                fileobj=io.BytesIO(archive_context(context)),
+                custom_context=True,
+                buildargs=arguments,
+                target=target,
+                tag=tag,
+                rm=True,
+                forcerm=True,
+            )
+        except BuildError as error:
+            remove_unfinished(client, "".join(entry.get("stream", "") for entry in error.build_log))
+            raise
 
     await engine.call(f"build {tag}", build, deadline_s=_BUILD_DEADLINE_S)
+
+
+def remove_unfinished(client: DockerClient, output: str) -> None:
+    """Remove the images of the steps that a failed build has completed, given its output. BuildKit leaves none."""
+    from docker.errors import APIError
+
+    for step in reversed(re.split(r"(?m)^Step \d+/\d+ : ", output)):
+        is_reused = step.upper().startswith("FROM") or "---> Using cache" in step
+        image = re.search(_STEP_IMAGE, step)
+        if image and not is_reused:
+            with suppress(APIError):  # another build has begun to use it
+                if not client.images.get(image[1]).tags:
+                    client.images.remove(image[1], noprune=True)
 
 
 def remove_superseded(client: DockerClient, tag: str, before_s: float) -> list[str]:
