@@ -421,7 +421,7 @@ def test_a_run_prints_only_progress_without_storing_it():
         *("run/launch.py:_run_again", "environments/real/tasks.py:report_progress"),
         *("compose/environment.py:continue_startup", "compose/environment.py:restart_exited"),
         *("environments/docker/base_image.py:_bootstrap", "environments/docker/node_image.py:ensure_node_image"),
-        *("vm/host.py:_follow", "vm/image.py:_build", "vm/tools.py:_unpack"),
+        *("vm/host.py:_follow", "vm/cache.py:_build_entry", "vm/image.py:_build", "vm/tools.py:_unpack"),
         # The removal of what other runs have left.
         *("environments/docker/environment.py:_remove_abandoned", "environments/docker/environment.py:reclaim"),
         *("environments/docker/attach.py:_restore_containers", "environments/ssh/environment.py:_reclaim_machine"),

@@ -29,10 +29,6 @@ SOURCES = {
 }
 """The modules of `checkers` that make up each extension module."""
 
-HOW_TO_COMPILE = (
-    "run `apt-get install gcc python3-dev`, and then in a checkout of splitbrain either `make setup` or "
-    "`SPLITBRAIN_COMPILE=require pip install --force-reinstall --no-deps .`"
-)
 SLOW_CHECK_S = 2.0
 
 advice_given: list[str] = []
@@ -84,6 +80,16 @@ def find_uncompiled() -> list[str]:
     return [algorithm for algorithm in SOURCES if not is_compiled(algorithm)]
 
 
+def advise_compilation() -> str:
+    """Return how to compile the kernels on this machine."""
+    from splitbrain.checkers.distribution import advise_installation  # most checks need no advice
+
+    return (
+        f"get a compiler ({advise_installation('gcc', 'python3-dev')}), and then run in a checkout of splitbrain "
+        "either `make setup` or `SPLITBRAIN_COMPILE=require pip install --force-reinstall --no-deps .`"
+    )
+
+
 def explain_uncompiled() -> tuple[str, str] | None:
     """Return why kernels run as plain Python and what to do about it, or None if all are compiled."""
     if are_switched_off():
@@ -92,7 +98,7 @@ def explain_uncompiled() -> tuple[str, str] | None:
     if not uncompiled:
         return None
     which = "" if len(uncompiled) == len(SOURCES) else f" ({', '.join(uncompiled)})"
-    return f"missing or out of date{which}", HOW_TO_COMPILE
+    return f"missing or out of date{which}", advise_compilation()
 
 
 def advise_if_slow(seconds: float, has_timed_out: bool = False) -> None:

@@ -19,7 +19,8 @@ from importlib import import_module
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Annotated
 
-from splitbrain.checkers.kernels.loader import HOW_TO_COMPILE, explain_uncompiled
+from splitbrain.checkers.distribution import advise_installation
+from splitbrain.checkers.kernels.loader import advise_compilation, explain_uncompiled
 from splitbrain.harness.agent import layers
 from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.agent.libfaketime import find_library
@@ -42,8 +43,6 @@ if TYPE_CHECKING:
 _TIMEOUT_S = 10.0
 _PIPED_WIDTH = 120
 _MIN_FREE_DISK_BYTES = 2 << 30
-_APT_INSTALL = "apt-get install"
-_DOWNLOADED = "on Debian the first run downloads it; elsewhere,"
 _PROGRAM_SIMULATOR = "program simulator"
 
 
@@ -316,6 +315,10 @@ def _probe_fuse_in_containers() -> str:
     return FUSE_DEVICE
 
 
+def _prefer_download(remedy: str) -> str:
+    return f"the first run downloads it; or {remedy}" if tools.can_download() else remedy
+
+
 CHECKS = (
     Requirement("Python", "everything", "install Python 3.11 or newer", _probe_python),
     Requirement(
@@ -325,7 +328,7 @@ CHECKS = (
         _probe_program_simulator,
     ),
     Requirement("Docker SDK", "--env docker", "pip install docker", partial(_probe_package, "docker")),
-    Requirement("Docker Engine", "--env docker", f"start one, or {_APT_INSTALL} docker.io", _probe_engine),
+    Requirement("Docker Engine", "--env docker", f"start one, or {advise_installation('docker.io')}", _probe_engine),
     Requirement(
         "node image", "--env docker", "the first run builds it", lambda: _query_engine("list images", _find_node_image)
     ),
@@ -336,19 +339,21 @@ CHECKS = (
     Requirement(
         "other users",
         "programs that switch user with --env local",
-        f"{_APT_INSTALL} uidmap, and add this user to /etc/subuid and /etc/subgid",
+        f"{advise_installation('uidmap')}, and add this user to /etc/subuid and /etc/subgid",
         _probe_other_users,
     ),
     Requirement(
         "iptables",
         "partitions with --env local",
-        f"{_APT_INSTALL} iptables",
+        advise_installation("iptables"),
         partial(_probe_program, "iptables", "--version"),
     ),
     Requirement(
-        "debootstrap", "a base image where no registry answers", f"{_APT_INSTALL} debootstrap", _probe_debootstrap
+        "debootstrap", "a base image where no registry answers", advise_installation("debootstrap"), _probe_debootstrap
     ),
-    Requirement("libfaketime", "--clock libfaketime with --env local", f"{_APT_INSTALL} libfaketime", _probe_faketime),
+    Requirement(
+        "libfaketime", "--clock libfaketime with --env local", advise_installation("libfaketime"), _probe_faketime
+    ),
     Requirement(
         "packet loss", "--nemesis packets:loss", "a kernel with xt_statistic", partial(_probe_iptables_rule, LOSS_RULE)
     ),
@@ -382,13 +387,13 @@ CHECKS = (
     Requirement(
         "ssh",
         "the agent and configuration for --env ssh",
-        f"{_APT_INSTALL} openssh-client",
+        advise_installation("openssh-client"),
         partial(_probe_program, "ssh", "-V"),
     ),
-    Requirement("QEMU", "--env vm", f"{_DOWNLOADED} {_APT_INSTALL} {' '.join(tools.PACKAGES.values())}", _probe_qemu),
-    Requirement("guest kernel", "--env vm", f"{_DOWNLOADED} {tools.KERNEL_HINT}", _probe_guest_kernel),
+    Requirement("QEMU", "--env vm", _prefer_download(advise_installation(*tools.PACKAGES.values())), _probe_qemu),
+    Requirement("guest kernel", "--env vm", _prefer_download(tools.KERNEL_HINT), _probe_guest_kernel),
     Requirement("free disk", "images and run directories, 2 GB", "free some space in /var", _probe_free_disk),
     Requirement("kazoo", "--system zookeeper", "pip install kazoo", partial(_probe_package, "kazoo")),
     Requirement("nats-py", "--system nats", "pip install nats-py", partial(_probe_package, "nats-py")),
-    Requirement("compiled kernels", "fast checking of histories", HOW_TO_COMPILE, _probe_kernels),
+    Requirement("compiled kernels", "fast checking of histories", advise_compilation(), _probe_kernels),
 )

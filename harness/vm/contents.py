@@ -228,7 +228,8 @@ class Contents:
                     self.add_tree(prefix / name)
 
     def _add_packages(self, packages: Collection[str], programs: Collection[str]) -> None:
-        for path in _list_packaged_files(packages, filter(_is_packaged, programs)):
+        packaged = list(filter(_is_packaged, programs))
+        for path in _list_debian_files(packages, packaged) or _list_rpm_files(packages, packaged):
             # A file that only some users may read is likely to hold a secret.
             if os.path.exists(path) and os.stat(path).st_mode & stat.S_IROTH:
                 self.add(path)
@@ -301,7 +302,16 @@ def _list_started(source: Path) -> Iterator[str]:
                     yield from (str(part.value) for part in ast.walk(command) if isinstance(part, ast.Constant))
 
 
-def _list_packaged_files(packages: Collection[str], programs: Iterable[str]) -> list[str]:
+def _list_rpm_files(packages: Collection[str], programs: Collection[str]) -> list[str]:
+    """Return the files of the RPM packages that have these names or own the programs."""
+    if not shutil.which("rpm"):
+        return []
+    by_name = _ask("rpm", "--query", "--list", *packages)
+    by_program = _ask("rpm", "--query", "--list", "--file", *programs)
+    return re.findall(r"(?m)^/.*", by_name + by_program)
+
+
+def _list_debian_files(packages: Collection[str], programs: Iterable[str]) -> list[str]:
     """Return the files of these Debian packages, of those that own the programs, and of their dependencies."""
     if not shutil.which("dpkg-query"):
         return []

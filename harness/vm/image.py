@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import shutil
 import stat
@@ -16,13 +15,10 @@ from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.store import Say
 from splitbrain.harness.vm import machine, mailbox, tools
+from splitbrain.harness.vm.cache import ensure_cached
 from splitbrain.harness.vm.imports import find_interpreter
+from splitbrain.harness.vm.modules import read_modules
 from splitbrain.harness.vm.survey import Needs
-
-_MODULES = """crc32c_generic nfit nd_pmem erofs overlay ext4 brd fuse bridge veth tcp_diag udp_diag unix_diag nf_tables
-    nft_compat iptable_filter ip6table_filter xt_tcpudp xt_mark xt_statistic xt_NFQUEUE xt_TEE nfnetlink_queue
-    ipt_REJECT ip6t_REJECT xt_comment xt_conntrack xt_multiport sch_netem sch_tbf"""
-"""The kernel modules that the harness needs, and that custom faults often do. The guest loads none on demand."""
 
 _INIT = f"""#!/busybox sh
 set -e
@@ -67,9 +63,6 @@ _MAX_NAMED_FILES = 20
 _BOOT_ATTEMPTS = 3
 _PMEM_UNIT_BYTES = 16 << 20
 """Linux maps persistent memory in units of this size."""
-_DECOMPRESSORS = {".xz": "xzcat", ".zst": "zstdcat", ".gz": "zcat"}
-_MODULE_DEPENDENCIES = rb"(?<![a-z])depends=([\w,-]*)"
-"""A field in a kernel module, such as `depends=mbcache,jbd2`."""
 
 
 class Image(NamedTuple):
@@ -101,7 +94,7 @@ def ensure_image(needs: Needs, say: Say) -> Image:
     tool_paths = [os.path.realpath(str(tools.find_program(name))) for name in tools.PACKAGES]
     programs = [_identify(path) for path in tool_paths]
     key = checksum([versions, entries, needs.generated, needs.search_paths, programs, _identify(kernel)])
-    directory = tools.ensure_cached(f"image-{key}", lambda draft: _build(needs, kernel, draft, say))
+    directory = ensure_cached(f"image-{key}", lambda draft: _build(needs, kernel, draft, say), say)
     return Image(directory, {"image": (directory / "hash").read_text(), **versions})
 
 
@@ -122,8 +115,8 @@ def _build(needs: Needs, kernel: Path, image: Path, say: Say) -> None:
     _evict_old_images(image)
 
     say(f"building the guest's image from {len(needs.paths):,} files")
-    _write_root(needs, image)
     _write_initrd(needs, kernel, image)
+    _write_root(needs, image)
     shutil.copyfile(kernel, image / "kernel")
     files = [image / name for name in ("kernel", "initrd", "root")]
     for file in files:
@@ -210,7 +203,7 @@ def _write_initrd(needs: Needs, kernel: Path, image: Path) -> None:
         "init": f"{_INIT}exec switch_root /new /usr/bin/env {shlex.join(guest)}\n".encode(),
         "busybox": Path(str(tools.find_program("busybox"))).read_bytes(),
     }
-    for number, (name, code) in enumerate(_read_modules(kernel).items()):
+    for number, (name, code) in enumerate(read_modules(kernel).items()):
         files[f"{number:02}-{name}.ko"] = code  # `_INIT` loads them in the order of their names
     files["TRAILER!!!"] = b""  # this name ends a cpio archive
 
@@ -229,28 +222,6 @@ def _encode_cpio_entry(inode: int, name: str, data: bytes) -> bytes:
     numbers = "".join(f"{value:08x}" for value in fields.values())
     header = f"{magic}{numbers}{name}\0".encode()
     return b"".join(part.ljust(_round_up(len(part), 4), b"\0") for part in (header, data))
-
-
-def _read_modules(kernel: Path) -> dict[str, bytes]:
-    """Return those of `_MODULES` that are not built in, each after those that it depends on."""
-    installed = Path(str(tools.find_modules(kernel))).rglob("*.ko*")
-    # The kernel does not distinguish `-` from `_` in the name of a module.
-    files = {file.name.partition(".")[0].replace("-", "_"): file for file in installed}
-    modules: dict[str, bytes] = {}
-
-    def visit(name: str) -> None:
-        if name not in files or name in modules:
-            return
-        file = files[name]
-        code = tools.call(_DECOMPRESSORS.get(file.suffix, "cat"), file)
-        for dependencies in re.findall(_MODULE_DEPENDENCIES, code):
-            for dependency in dependencies.decode().split(","):
-                visit(dependency.replace("-", "_"))
-        modules[name] = code
-
-    for name in _MODULES.split():
-        visit(name)
-    return modules
 
 
 def _take_snapshot(image: Path) -> bool:

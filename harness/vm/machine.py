@@ -23,6 +23,7 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.tether import kill_group, tether
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.vm import mailbox, tools
+from splitbrain.harness.vm.cache import cache_directory
 
 CLOCK = "shift=0,sleep=off,align=off,rr=record,rrfile=/dev/null"
 """Recording makes QEMU's main loop and the CPU take turns. Otherwise they race to advance an idle guest's clock."""
@@ -81,7 +82,7 @@ class Machine:
         """Do `savevm` or `loadvm`, without the image and the mailbox. `migrate` would abort a QEMU that records."""
         self.ask("migrate-set-capabilities", capabilities=[{"capability": "x-ignore-shared", "state": True}])
         if error := self.ask("human-monitor-command", **{"command-line": f"{verb} booted"}):
-            raise EnvironmentFailure(f"QEMU's {verb} failed: {short(error, 200)}; delete {tools.cache_directory()}")
+            raise EnvironmentFailure(f"QEMU's {verb} failed: {short(error, 200)}; delete {cache_directory()}")
 
     def run(self) -> Iterator[mailbox.Message]:
         """Let the guest run, and yield its messages."""
@@ -133,7 +134,8 @@ def _start(directory: Path, options: Sequence[str], clock: str = CLOCK) -> Itera
         "-nodefaults", "-no-user-config", "-display", "none", "-nic", "none",
         "-S",  # wait for the command `cont`
         "-no-reboot",  # exit when the kernel panics
-        "-machine", "pc-i440fx-7.2,nvdimm=on,smm=off,vmport=off,i8042=off,hpet=off",
+        # QEMU retires the numbered types of machine. A snapshot is only loaded by the QEMU that saved it.
+        "-machine", "pc,nvdimm=on,smm=off,vmport=off,i8042=off,hpet=off",
         "-cpu", _CPU,
         "-accel", "tcg,thread=single,tb-size=1024",
         # Neither the time nor random numbers come from the host.
@@ -142,7 +144,7 @@ def _start(directory: Path, options: Sequence[str], clock: str = CLOCK) -> Itera
         "-seed", "1",
         # The monitor, to which `Machine.ask` talks.
         "-chardev", f"socket,id=qmp,fd={theirs.fileno()}",
-        "-mon", "qmp,mode=control",
+        "-qmp", "chardev:qmp",
     ]  # fmt: skip
     command, keywords = tether([*tools.command(tools.QEMU), *common_options, *options])
     keywords["pass_fds"].append(theirs.fileno())

@@ -1,64 +1,40 @@
 """Find QEMU, the guest's kernel and the programs that build an image.
 
-On Debian, missing packages are unpacked into the cache. That needs no root, and leaves the machine's /boot alone.
+On Debian and Ubuntu, missing packages are unpacked into the cache. That needs no root, and leaves /boot alone.
 """
 
 from __future__ import annotations
 
-import fcntl
 import os
 import platform
 import re
 import shutil
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 
+from splitbrain.checkers.distribution import advise_installation, identify_distribution
 from splitbrain.harness.agent.deadline import run_patiently
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import Say
+from splitbrain.harness.vm.cache import cache_directory, ensure_cached
 
 QEMU = "qemu-system-x86_64"
+ZSTD = "zstd"
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 KERNEL_VARIABLE = "SPLITBRAIN_VM_KERNEL"
 KERNEL_HINT = f"set {KERNEL_VARIABLE} to a readable ROOT/boot/vmlinuz-VERSION that has ROOT/lib/modules/VERSION"
 PACKAGES = {QEMU: "qemu-system-x86", "qemu-img": "qemu-utils", "mkfs.erofs": "erofs-utils", "busybox": "busybox-static"}
 """The programs that build and run an image, each with its Debian package."""
-_KERNEL_PACKAGE = "linux-image-cloud-amd64"
 _COPIED_PROGRAMS = {"iptables": "iptables", "nsenter": "util-linux", "mke2fs": "e2fsprogs", "tar": "tar"}
 """The same for programs that the guest gets from this machine, which must therefore be installed."""
+_KERNEL_PACKAGES = {"debian": "linux-image-cloud-amd64", "ubuntu": "linux-image-generic"}
+"""Ubuntu's smaller `linux-image-virtual` comes without `linux-modules-extra`, which has erofs and persistent memory."""
+_FIRMWARE_STATUS = b"Package: linux-firmware\nStatus: install ok installed\nArchitecture: all\nVersion: 99:0\n\n"
+"""Tells apt to skip the firmware, a large dependency of Ubuntu's kernel for which the guest has no devices."""
 _TIMEOUT_S = 900.0
-
-
-def cache_directory() -> Path:
-    return Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "splitbrain", "vm").absolute()
-
-
-def ensure_cached(name: str, build: Callable[[Path], None]) -> Path:
-    """Return a directory of the cache, which `build` fills if it is new. Parallel runs wait for one of them."""
-    path = cache_directory() / name
-    try:
-        if not path.exists():
-            _build_once(path, build)
-        os.utime(path)  # the least recently used images are evicted
-    except OSError as error:
-        raise UsageError(f"--env vm: {path} cannot be built: {error}; XDG_CACHE_HOME can name another place") from None
-    return path
-
-
-def _build_once(path: Path, build: Callable[[Path], None]) -> None:
-    """Create the directory atomically, unless another process does so first."""
-    cache = path.parent
-    cache.mkdir(0o700, parents=True, exist_ok=True)
-    with (cache / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # this ends, because each step of the lock's holder has a timeout
-        draft = cache / "draft"
-        shutil.rmtree(draft, ignore_errors=True)  # a failed build leaves one
-        if not path.exists():
-            draft.mkdir()
-            build(draft)
-            draft.rename(path)
 
 
 def call(*command: str | Path, cwd: Path | None = None, env: Mapping[str, str] | None = None) -> bytes:
@@ -125,17 +101,18 @@ def why_unavailable() -> str | None:
     if platform.machine() != "x86_64":
         return f"the guest runs this machine's programs, which must be for x86-64 and not {platform.machine()}"
 
-    can_download = _is_debian()
     missing = [package for name, package in _COPIED_PROGRAMS.items() if not shutil.which(name, path=SYSTEM_PATH)]
-    if not can_download:
+    if not can_download():
         missing += _list_missing()
     if missing:
-        return f"install the packages {' '.join(missing)}"
+        return f"packages are missing: {advise_installation(*missing)}"
 
+    if can_download() and not os.environ.get(KERNEL_VARIABLE):
+        return None
     kernel = find_kernel()
-    if kernel is None and not can_download:
+    if kernel is None:
         return f"there is no kernel for the guest: {KERNEL_HINT}"
-    if kernel is not None and not is_usable(kernel):
+    if not is_usable(kernel):
         return f"{kernel} cannot be used: {KERNEL_HINT}"
     return None
 
@@ -144,35 +121,58 @@ def is_usable(kernel: Path) -> bool:
     return os.path.isfile(kernel) and os.access(kernel, os.R_OK) and find_modules(kernel) is not None
 
 
-def _is_debian() -> bool:
-    try:
-        return platform.freedesktop_os_release()["ID"] == "debian"
-    except OSError:
-        return False
+def can_download() -> bool:
+    """Return whether the first run can get QEMU and the kernel by itself."""
+    return identify_distribution() in _KERNEL_PACKAGES
 
 
 def _list_missing() -> list[str]:
-    return [package for name, package in PACKAGES.items() if not find_program(name)]
+    packages = dict(PACKAGES)
+    if _has_zstd_modules():
+        packages[ZSTD] = "zstd"
+    return [package for name, package in packages.items() if not find_program(name)]
+
+
+def _has_zstd_modules() -> bool:
+    kernel = find_kernel()
+    if kernel is None:
+        return False
+    modules = find_modules(kernel)
+    return modules is not None and any(modules.rglob("*.ko.zst"))
 
 
 def ensure_tools(say: Say) -> Path:
-    """Download what is missing, and return the kernel. Raises `UsageError` or `EnvironmentFailure`."""
+    """Download what is missing or damaged, and return the kernel. Raises `UsageError` or `EnvironmentFailure`."""
     if reason := why_unavailable():
         raise UsageError(f"--env vm: {reason}")
-    if _list_missing():
-        ensure_cached("tools", lambda root: _unpack(_list_missing(), "*.deb", root, say))
-    if find_kernel() is None:
-        ensure_cached("kernel", lambda root: _unpack([_KERNEL_PACKAGE], "linux-*.deb", root, say))
+    if can_download():
+        # The kernel comes first, because its modules decide whether zstd is needed.
+        if not os.environ.get(KERNEL_VARIABLE):
+            ensure_cached("kernel", partial(_download_kernel, say=say), say)
+        if _list_missing() or (cache_directory() / "tools").exists():
+            ensure_cached("tools", partial(_download_programs, say=say), say, is_complete=lambda: not _list_missing())
 
+    if missing := _list_missing():
+        raise UsageError(f"--env vm: the downloaded programs cannot be run: {advise_installation(*missing)}")
     kernel = find_kernel()
-    if kernel is None or _list_missing():
-        raise UsageError(f"--env vm: {cache_directory()} is incomplete; delete it")
+    if kernel is None or not is_usable(kernel):
+        raise UsageError(f"--env vm: the downloaded packages have no kernel with modules: {KERNEL_HINT}")
     return kernel
+
+
+def _download_kernel(root: Path, say: Say) -> None:
+    package = _KERNEL_PACKAGES[str(identify_distribution())]
+    _unpack([package], "linux-*.deb", root, say)
+
+
+def _download_programs(root: Path, say: Say) -> None:
+    if missing := _list_missing():
+        _unpack(missing, "*.deb", root, say)
 
 
 def _unpack(packages: list[str], pattern: str, root: Path, say: Say) -> None:
     """Download packages and the dependencies that this machine lacks, and unpack those that match the pattern."""
-    say(f"downloading Debian's {', '.join(packages)} to {cache_directory()}; nothing is installed")
+    say(f"downloading {', '.join(packages)} to {cache_directory()}; nothing is installed")
     state = root / "apt"
     apt = _prepare_apt(state)
     call(*apt, "update")
@@ -191,7 +191,7 @@ def _prepare_apt(state: Path) -> list[str]:
     installed = Path("/var/lib/dpkg/status").read_bytes().split(b"\n\n")
     libraries = b"".join(entry + b"\n\n" for entry in installed if entry.startswith(b"Package: lib"))
     without_dependencies = re.sub(rb"\n(Pre-)?Depends: .*", b"", libraries)
-    (state / "status").write_bytes(without_dependencies)
+    (state / "status").write_bytes(without_dependencies + _FIRMWARE_STATUS)
     (state / "settings").write_text("#clear APT::Update;\n")  # hooks that would act on the machine's own lists
 
     places = [f"-oDir::State={state}", f"-oDir::State::status={state}/status", f"-oDir::Cache={state}"]

@@ -114,7 +114,7 @@ class LocalEnvironment(AgentEnvironment):
         for program, *_ in setup[:1] or read_start_commands(self._system, location, locations).values():
             if shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{location.directory}") is None:
                 packages = " ".join(self._system.packages)
-                hint = f": install the Debian package {packages}" if packages else ""
+                hint = f": install it; Debian has it in {packages}" if packages else ""
                 raise UsageError(f"--system {self._system.name}: {program} is not installed{hint}")
 
     async def _create_networks(self) -> NodeNetworks:

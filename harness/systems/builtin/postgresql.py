@@ -39,7 +39,7 @@ _START = """
 set -e
 # Debian keeps its servers out of PATH. The tools must be those of the server, which PATH may only link to.
 server=$(command -v postgres || printf '%s\\n' /usr/lib/postgresql/*/bin/postgres | sort -V | tail -n 1)
-[ -x "$server" ] || { echo 'postgres is not on PATH: install the Debian package postgresql'; exit 1; }
+[ -x "$server" ] || { echo 'postgres is not on PATH: install the server of PostgreSQL'; exit 1; }
 PATH=$(dirname "$(readlink -f "$server")"):$PATH
 major=$("$server" --version | sed -E 's/[^0-9]*([0-9]+).*/\\1/')
 [ "$major" -ge 12 ] || { echo "$server is PostgreSQL $major: put version 12 or later first on PATH"; exit 1; }

@@ -106,7 +106,7 @@ def test_a_slow_check_says_once_how_to_compile(caplog, monkeypatch):
     message = loader.advice_given.pop()  # or pytest would print it
     assert caplog.messages == [message]
     assert "missing or out of date (queue)" in message
-    assert "apt-get install gcc python3-dev" in message
+    assert loader.advise_compilation() in message
 
 
 @pytest.mark.usefixtures("compiled_kernels")

@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness import cli
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
-from splitbrain.harness.vm import machine, tools
+from splitbrain.harness.vm import cache, machine, tools
 from support import ROOT
 
 pytestmark = pytest.mark.slow
@@ -27,6 +27,8 @@ POWER = [*SYSTEM, "--nodes", 1, "--tuning", "sync=no", "--nemesis", "disk:lose:a
 @pytest.fixture(autouse=True)
 def _qemu(tmp_path, monkeypatch):
     if reason := tools.why_unavailable():
+        if os.environ.get("GITHUB_ACTIONS"):  # the workflows name a runner that must be able to run them
+            pytest.fail(reason)
         pytest.skip(reason)
     tools.ensure_tools(print)
     monkeypatch.chdir(tmp_path)
@@ -57,7 +59,7 @@ def test_a_native_failure_becomes_one_that_replays_from_a_new_image_and_can_be_i
     run = Path(call(1, "replay", native, *SYSTEM, "--env", "vm")["found"])
     assert run == Path("store/latest").resolve()
 
-    shutil.copytree(tools.cache_directory(), "cache/splitbrain/vm", True, shutil.ignore_patterns("image-*", "draft"))
+    shutil.copytree(cache.cache_directory(), "cache/splitbrain/vm", True, shutil.ignore_patterns("image-*", "draft"))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     replay = call(1, "replay", run, *SYSTEM)
     assert replay["digest"]["equal"]
