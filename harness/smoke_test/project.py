@@ -257,7 +257,7 @@ def _describe(ports: Ports) -> str:
 
 
 def _describe_helpers(helpers: Helpers) -> str:
-    groups = {"finished": helpers.finished, "running for good": helpers.lasting, "still running": helpers.undecided}
+    groups = {"finished": helpers.finished, "lasting": helpers.lasting, "still running": helpers.undecided}
     parts = [f"{label}: {_join(names)}" for label, names in groups.items() if names]
     parts += [f"{name} {ending}" for name, ending in helpers.failed.items()]
     return "; ".join(parts) or "the project has no helpers"

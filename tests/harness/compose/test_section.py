@@ -231,8 +231,10 @@ def test_a_local_volume_exists_once_on_each_host(constraints, volume, count):
         '{"x-splitbrain": {"nodes": ["a"], "data": ["/old"], "version": "${V}"}}',
         "\ufeffx-splitbrain: {nodes: [a], data: [/old], version: '${V}', jobs: null}  # mine\r\n",
         "x-a: &a {nodes: [a], data: [/old]}\nx-splitbrain:\n  <<: *a\n  version: ${V}",
+        "x-splitbrain:\r\n  data: [\r\n    /old\r\n  ]\r\n\r\n  version: ${V}\r\n  nodes: [a]\r\n  # mine\r\n",
+        "x-a: &a\n  nodes: [a]\n  data: [/old]\n  version: ${V}\nx-splitbrain: *a",
     ],
-    ids=["block", "json", "flow", "merge"],
+    ids=["block", "json", "flow", "merge", "wrapped", "alias"],
 )
 def test_the_completed_section_keeps_what_was_written(tmp_path, text):
     files = [tmp_path / "compose.yml", tmp_path / "override.yml"]
@@ -246,6 +248,7 @@ def test_the_completed_section_keeps_what_was_written(tmp_path, text):
     project = Project(files, {})
     section = draft.format(project)
     added = {"port": {"a": 1}, "jobs": ["1", "null", "a, b"], "data": ["/old", "/new $$x"]}
-    assert YAML(typ="safe").load(section) == {SECTION: {"nodes": ["a"], "version": "${V}", **added}}
+    anchors = text.partition(SECTION)[0] if "*a" in section else ""
+    assert YAML(typ="safe").load(anchors + section)[SECTION] == {"nodes": ["a"], "version": "${V}", **added}
     assert ("# mine" in section, "# next" in section) == ("# mine" in text, False)
     assert find_section_file(project) == files[0]
