@@ -17,6 +17,7 @@ from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.models.properties import is_property_model
 from splitbrain.harness.checks.wanted import select_violation
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, select_given, with_parameters
+from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.definition.builder import fix_tuning, with_scenario, with_schedule
@@ -61,7 +62,7 @@ _LIVE_HINT = "--live writes a test that starts the system, and passes once the b
 def export_command(
     settings: dict[str, Any],
     *,
-    path: Annotated[Path, Argument(metavar="RUN", help="The directory of a run, or its artefact.json.")],
+    path: Annotated[Path, Argument(metavar="RUN", help="A run by path or name, or its artefact.json.")],
     pytest: Annotated[Path | None, Flag(metavar="FILE", help="The test file to write; it must not exist.")] = None,
     bug_report: Annotated[
         Path | None, Flag(metavar="DIR", help="Write a report for the system's maintainers to this new directory.")
@@ -86,6 +87,7 @@ def export_command(
     compose: ComposeFlag = None,
     workload: Annotated[str | None, Flag(help="The custom workload, if any.")] = None,
     hosts: Annotated[str | None, Flag(help="With --live: the hosts to test on, for ssh and attach.")] = None,
+    store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
 ) -> None:
     """Export a failed run as a bug report, or as a pytest regression test.
 
@@ -99,6 +101,7 @@ def export_command(
     """
     if (pytest is None) == (bug_report is None):
         raise UsageError("give either --bug-report DIR or --pytest FILE")
+    path = locate_run(store, path)
     verify_limit_s = _choose_verify_limit(verify, time_limit)
     if bug_report is not None:
         if live or hosts is not None or select_given(settings).keys() - {"client"}:

@@ -18,6 +18,7 @@ from splitbrain.checkers.result import Verdict, merge
 from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.commands.console.execution import execute, print_results
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, with_parameters
+from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
@@ -66,7 +67,7 @@ _UNKNOWN_CAUSE = "unknown; the server's code may have changed, or it may use som
 def replay_command(
     settings: dict[str, Any],
     *,
-    path: Annotated[Path, Argument(metavar="FILE|RUN", help="An artefact.json, or the directory of a run.")],
+    path: Annotated[Path, Argument(metavar="FILE|RUN", help="An artefact.json, or a run by path or name.")],
     times: Annotated[
         int | None, Flag(min=1, max=_MAX_TIMES, help="Number of replays. In sim and vm, they use consecutive seeds.")
     ] = None,
@@ -101,6 +102,7 @@ def replay_command(
     this commit) if the test cannot run here or cannot decide. A FILE that is not an artefact always gives 254.
     """
     terminal = Terminal(json)
+    path = locate_run(store, path)
     try:
         artefact = read_artefact(path)
     except OtherVersion as error:

@@ -20,6 +20,7 @@ from splitbrain.harness.commands.check.flags import (
     add_workload,
     parse_flags,
 )
+from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal, printable
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
@@ -66,7 +67,8 @@ def report_command(
     for flag, is_given in file_flags.items():
         if is_given and output == STDOUT:
             raise UsageError(f"{flag}: needs a file; omit --output -")
-    path = next((path for path in (Path(subject), store / subject) if path.exists()), None)
+    located = locate_run(store, Path(subject))
+    path = located if located.exists() else None
     try:
         options = add_workload(parse_flags(flags), workload, system)
     except ModelError as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
+from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.commands.console.parameters import Argument, Flag
 from splitbrain.harness.errors import UsageError
@@ -25,7 +26,8 @@ def show_command(
     from splitbrain.harness.stored_runs.verification import read_run_row
 
     terminal = Terminal(json)
-    path = next((path.resolve() for path in (Path(run), store / run) if path.is_dir()), None)
+    located = locate_run(store, Path(run))
+    path = located.resolve() if located.is_dir() else None
     if timeline:
         _show_timeline(run, path, terminal)
         return

@@ -6,6 +6,7 @@ import json
 import shutil
 import time
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
@@ -18,6 +19,7 @@ from splitbrain.harness.campaign.find import (
 )
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_seeds
 from splitbrain.harness.campaign.plan.load import load_plan
+from splitbrain.harness.commands.console.names import locate_run
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.stored_runs.jobs import Job
 
@@ -170,3 +172,16 @@ def test_folders_of_single_runs_are_no_campaigns(tmp_path, began):
     assert list_campaigns(campaign.store) == [campaign]
     with pytest.raises(UsageError, match=r"no such campaign in .*; the latest are night-"):
         find_campaign(campaign.store, "register")
+
+
+def test_a_run_is_found_by_its_path_its_name_or_its_plan(tmp_path, began, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    newest, old = began(10), began(20)
+    run = old.path / "000-1"
+    run.mkdir()
+    assert locate_run(old.store, run) == run
+    assert locate_run(old.store, Path(old.name, "000-1")) == run
+    assert locate_run(old.store, Path("night/000-1")) == newest.path / "000-1", "although only the old one has it"
+    assert locate_run(old.store, Path("day/000-1")) == Path("day/000-1")
+    Path("night/000-1").mkdir(parents=True)
+    assert locate_run(old.store, Path("night/000-1")) == Path("night/000-1"), "a path takes precedence"
