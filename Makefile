@@ -101,9 +101,9 @@ lock: setup ## pin the newest versions that pyproject.toml allows
 	$(LOCK) --extra docker --extra ssh --extra databases --extra scale --extra sim --extra report --output-file requirements.lock
 	$(LOCK) --all-extras --group docs --group lint --constraint requirements.lock --output-file requirements-test.lock
 
-wheel: setup ## build dist/*.whl, and remove older ones
+wheel: ## build dist/*.whl, and remove older ones
 	rm -f dist/*.whl
-	$(VENV)/bin/python -m hatchling build --target wheel
+	scripts/wheel "$(PYTHON)" dist
 
 clean: ## remove what make made, and the images; run directories stay
 	rm -rf $(VENV) dist build src/splitbrain/compiled .mypy_cache .ruff_cache .pytest_cache .hypothesis

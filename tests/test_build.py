@@ -1,6 +1,7 @@
 """A wheel has the compiled kernels if there is a C compiler, and is plain Python if there is none."""
 
 import os
+import re
 import subprocess
 import sys
 import zipfile
@@ -55,3 +56,12 @@ def test_the_build_fails_if_it_cannot_do_what_was_asked(mode, message, tmp_path)
     assert done.returncode != 0
     assert message in done.stderr
     assert not list(tmp_path.glob("*.whl"))
+
+
+def test_make_builds_a_wheel_without_the_environment_of_contributors(tmp_path):
+    steps = subprocess.check_output(["make", "--dry-run", "--always-make", "wheel"], cwd=ROOT, text=True, timeout=30)
+    assert re.findall(r"scripts/\S+", steps) == ["scripts/wheel"]
+
+    variables = {**os.environ, "SPLITBRAIN_COMPILE": "never"}
+    subprocess.run(["scripts/wheel", sys.executable, tmp_path], cwd=ROOT, env=variables, timeout=300, check=True)
+    assert [path.name.partition("-")[0] for path in tmp_path.glob("*.whl")] == ["splitbrain"]
