@@ -1,6 +1,6 @@
-"""How long one command takes to find twenty known bugs in real databases, without being told where they are.
+"""How long one command takes to find 24 known bugs in real databases, without being told where they are.
 
-    python benchmarks/known_bugs.py [--system mysql --system nats] [--nemesis all] [--minutes 15] [--jobs 2]
+    python benchmarks/known_bugs.py [--system mysql --system nats] [--nemesis all] [--minutes 5] [--jobs 2]
                                     [--first-seed 1] [--cache DIR] [--store DIR] [--json]
 
 Runs the same campaign on each system, apart from its workload and number of nodes, until its bugs are found or the
@@ -37,8 +37,11 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples"
-CRASHES, CUTS = ("kill", "restart", "disk"), ("partition", "pause")
-LOSSES = ("lost write", "dirty read", "a version goes back", "two values under one version")
+ADAPTERS = Path(__file__).resolve().parent / "adapters"
+CRASHES = ("kill", "restart", "disk")
+CUTS = ("partition", "pause")
+LOST_UPDATES = ("lost write", "resurrected value")  # a value comes back if its delete is lost
+LOSSES = (*LOST_UPDATES, "dirty read", "a version goes back", "two values under one version")
 
 Violation = Mapping[str, Any]
 """As in `results.json`."""
@@ -95,7 +98,7 @@ def is_block_order_loss(run: Run, violation: Violation) -> bool:
     blocked = violation.get("blocked", {})
     return (
         blocked.get("f") == "read"
-        and (blocked.get("result") is None or violation["rule"] == "lost write")
+        and (blocked.get("result") is None or violation["rule"] in LOST_UPDATES)
         and bool(run.list_faults(CRASHES, violation))
         and all(row["fault"] != "disk" for row in run.faults)
         and any(run.directory.glob("n*/data/jetstream/*/streams/*/msgs/[1-9][0-9]*.blk"))
@@ -106,7 +109,7 @@ def is_epoch_loss(run: Run, violation: Violation) -> bool:
     """Return whether a write was lost, and a node discarded transactions or crashed as it adopted an epoch."""
     if "-> currentEpoch" in run.last_point:
         return violation["rule"] in LOSSES
-    return violation["rule"] == "lost write" and run.has_logged("Truncating log")  # stale reads also go back
+    return violation["rule"] in LOST_UPDATES and run.has_logged("Truncating log")  # stale reads also go back
 
 
 def is_journal_loss(run: Run, violation: Violation) -> bool:
@@ -212,6 +215,10 @@ BUGS = {
         Bug(18, "no start with an empty node-id (#3489)", log=r"uuid string is wrong length"),
         Bug(19, "a watch misses the delete at a compaction (#18089)", is_compacted_delete),
         Bug(20, "a watch starts again after a snapshot (#15271)", is_repeat_after_snapshot),
+        Bug(21, "dirty reads (#5229)", lambda _, violation: violation["rule"] == "dirty read"),
+        Bug(22, "no start with its own snapshot", log="transaction rolled back during snapshot recovery"),
+        Bug(23, "SIGSEGV when a replica reconnects", log=r"Segmentation fault.{,4000} in txn_limbo_ack"),
+        Bug(24, "no writes with an unfinished log (#12081)", log=r"\.xlog\.inprogress': File exists"),
     )
 }
 
@@ -224,11 +231,12 @@ def pick(*numbers: int) -> list[Bug]:
     return [BUGS[number] for number in numbers]
 
 
-MYSQL, PYSYNCOBJ = str(EXAMPLES / "mysql/mysql.py"), str(EXAMPLES / "pysyncobj/pysyncobj_register.py")
+MYSQL = str(EXAMPLES / "mysql/mysql.py")
+PYSYNCOBJ = str(EXAMPLES / "pysyncobj/pysyncobj_register.py")
 EMBEDDED = str(EXAMPLES / "embedded/embedded.py")
-BEANSTALK, CONSUL = (
-    str(Path(__file__).resolve().parent / f"adapters/{name}.py") for name in ("beanstalk", "consul_kv")
-)
+BEANSTALK = str(ADAPTERS / "beanstalk.py")
+CONSUL = str(ADAPTERS / "consul_kv.py")
+TARANTOOL = str(ADAPTERS / "tarantool_sync.py")
 TARGETS = {
     "etcd-3.4.16": Target("etcd", "3.4.16", ["etcd", "--version"], 1, "cas-register", pick(1), "conda:etcd"),
     "postgresql": Target(
@@ -249,6 +257,9 @@ TARGETS = {
         EMBEDDED, "0.7.0", probe_python("pyturso"), 1, "register", pick(16, 17), "pip:pyturso", "engine=turso"
     ),
     "consul": Target(CONSUL, "1.7.3", ["consul", "version"], 3, "register", pick(18), "conda:consul"),
+    "tarantool": Target(
+        TARANTOOL, "2.6.0", ["tarantool", "--version"], 3, "register", pick(21, 22, 23, 24), "apt:tarantool"
+    ),
 }
 
 
@@ -367,7 +378,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--system", action="append", choices=TARGETS, help="all by default")
     parser.add_argument("--nemesis", default="explore")
-    parser.add_argument("--minutes", type=float, default=15, help="for each system")
+    parser.add_argument("--minutes", type=float, default=5, help="for each system")
     parser.add_argument("--jobs", type=int, default=2, help="runs at the same time")
     parser.add_argument("--first-seed", type=int, default=1, help="raised to the next that begins a rotation")
     parser.add_argument("--cache", type=Path, default=Path("build/known-bugs"), help="where versions are installed")

@@ -10,6 +10,7 @@ import pytest
 from support import ROOT
 
 OLD_EPOCH = "java.io.IOException: The current epoch, 1, is older than the last zxid, 8589934593"
+UNLOADABLE_SNAPSHOT = "F> transaction rolled back during snapshot recovery"
 NO_MEMBERS = "restarting member 8e in cluster cd at commit index 0\npublish error: request timed out\n"
 
 
@@ -24,11 +25,19 @@ NO_MEMBERS = "restarting member 8e in cluster cd at commit index 0\npublish erro
         ("etcd-watch", "linearizable", "repeated event", ("kill", 0), "finished applying incoming snapshot", [20]),
         ("etcd-watch", "linearizable", "repeated event", ("kill", 0), "", []),
         ("zookeeper", "linearizable", "lost write", ("kill", 21), "Truncating log", [6]),
+        ("zookeeper", "linearizable", "resurrected value", ("kill", 21), "Truncating log", [6]),
         ("zookeeper", "linearizable", "a version goes back", ("pause", 21), "Truncating log", []),
         ("zookeeper", "recovery", "a node exited", ("kill", 21), OLD_EPOCH, [8]),
         ("nats", "linearizable", "lost write", ("kill", 21), "", []),  # there is no block 10
         ("pysyncobj", "linearizable", "lost write", ("kill", 21), "", [11]),
         ("pysyncobj", "linearizable", "lost write", ("partition", 21), "", [12]),
+        ("tarantool", "linearizable", "dirty read", ("kill", 21), "", [21]),
+        ("tarantool", "linearizable", "lost write", ("kill", 21), "", []),
+        ("tarantool", "recovery", "a node exited", ("kill", 21), UNLOADABLE_SNAPSHOT, [22]),
+        ("tarantool", "exits", "a node crashed", ("kill", 21), "Segmentation fault\n#3 0x1 in txn_limbo_ack+9", [23]),
+        ("tarantool", "exits", "a node crashed", ("kill", 21), "Segmentation fault\n#3 0x1 in tuple_unref_slow+9", []),
+        ("tarantool", "recovery", "no write", ("kill", 21), "create file 'wal/07.xlog.inprogress': File exists", [24]),
+        ("tarantool", "recovery", "a node exited", ("kill", 21), "create file '00.snap.inprogress': File exists", []),
     ],
 )
 def test_a_violation_is_a_known_bug_or_another_signature(
