@@ -1,4 +1,4 @@
-"""Follow docs/tutorial.md as a reader does: in an empty directory, with a wheel and no checkout.
+"""Follow docs/tutorial.md as a reader does: in an empty directory, with a new virtual environment.
 
 Each code block is a step. Its language says what to do with it:
 
@@ -29,12 +29,6 @@ LABEL = re.compile(r"^[a-z][a-z ]*?(?=  |:)", re.MULTILINE)
 WORKFLOW = ".github/workflows/splitbrain-kv.yml"
 
 
-def build_wheel(directory: Path) -> None:
-    command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", directory]
-    variables = {**os.environ, "SPLITBRAIN_COMPILE": "never"}  # to save time: these histories are short
-    subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, timeout=300, check=True)
-
-
 def apply_diff(diff: str, path: Path) -> None:
     lines = diff.splitlines(keepends=True)
     before, after = ("".join(line[1:] for line in lines if line[0] != sign) for sign in "+-")
@@ -45,9 +39,11 @@ def apply_diff(diff: str, path: Path) -> None:
 
 def run_commands(commands: str, directory: Path, exit_code: int) -> str:
     """Return the output of a block of commands."""
+    commands = commands.replace("/PATH/TO/CHECKOUT", str(ROOT))
     script = f"[ ! -d .venv ] || . .venv/bin/activate\n{commands}"
     python = Path(sys.executable).resolve()  # outside of the virtual environment of the tests
     variables = {**os.environ, "PATH": f"{python.parent}:/usr/sbin:/usr/bin:/sbin:/bin"}
+    variables["SPLITBRAIN_COMPILE"] = "never"  # to save time: these histories are short
     done = subprocess.run(
         ["bash", "-ec", script], cwd=directory, env=variables, capture_output=True, text=True, timeout=600
     )
@@ -66,7 +62,6 @@ def run_commands(commands: str, directory: Path, exit_code: int) -> str:
 def test_the_tutorial_works_as_it_is_written(tmp_path):
     if reason := LocalEnvironment.why_unavailable():
         pytest.skip(reason)
-    build_wheel(tmp_path)
     name = output = ""
     for block in BLOCK.finditer((ROOT / "docs" / "tutorial.md").read_text()):
         name = [name, *FILE_NAME.findall(block["prose"])][-1]
