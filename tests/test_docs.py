@@ -210,10 +210,8 @@ def test_what_is_quick_can_be_done_as_it_is_written(document, tmp_path):
         assert done.stdout
 
 
-_NOT_HERE = re.compile(
-    r"make (demo|test|setup|wheel)|\.whl|--env (attach|auto|docker|ssh)|python -m splitbrain.raft_impl"
-)
-"""What takes a cluster or minutes, or has been done: the tests run in what `make setup` has made."""
+_TESTED_FROM_A_WHEEL = re.compile(r"splitbrain (campaign|gate|replay|shrink) ")
+"""The commands of the README that test_installed.py runs."""
 
 
 @pytest.mark.slow
@@ -225,14 +223,14 @@ def test_the_readme_can_be_followed_as_it_is_written(tmp_path):
     if not (environment / "bin" / "activate").exists():
         pytest.skip(f"{environment} was not made by `make setup`")
     (tmp_path / ".venv").symlink_to(environment)
-    variables = {"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), "SPLITBRAIN_STATE": str(tmp_path / "state")}
+    variables = {"PATH": "/usr/sbin:/usr/bin:/bin", "HOME": str(tmp_path), "SPLITBRAIN_STATE": str(tmp_path / "state")}
     blocks = re.findall(r"^```sh\n(.*?)^```", README.read_text(), re.MULTILINE | re.DOTALL)
     lines = [line for block in blocks for line in block.splitlines()]
     entering = next(line for line in lines if "activate" in line)
     before, after = lines[: lines.index(entering)], lines[lines.index(entering) + 1 :]
     assert all(line.startswith("make ") for line in before), "nothing of ours is on the path yet"
-    todo = [line for line in after if _NOT_HERE.search(line) is None]
-    assert len(todo) > 4
+    todo = [line for line in after if _TESTED_FROM_A_WHEEL.match(line) is None]
+    assert len(todo) >= 4
     for line in todo:
         done = subprocess.run(
             ["sh", "-c", f"{entering} && {line}"],
@@ -252,7 +250,7 @@ def test_nothing_is_installed_by_the_name_of_splitbrain_alone():
     files = [*DOCUMENTS, ROOT / "action.yml", ROOT / "Makefile"]
     files += [path for name in ("ready", "scripts", ".github", "harness") for path in (ROOT / name).rglob("*")]
     texts = {path: path.read_text(encoding="utf-8") for path in files if path.is_file() and path.suffix != ".pyc"}
-    named = re.compile(r"\b(?:pip|uv|pipx)\b[^\n]*\binstall\b[^\n]*\bsplitbrain\b(?!/)(?!\[\w+\] @)[^\n]*")
+    named = re.compile(r"\b(?:pip|uv|pipx)\b[^\n]*\binstall\b[^\n]*\bsplitbrain\b(?!/)(?!\[[\w,]+\] @)[^\n]*")
     assert {str(path): named.findall(text) for path, text in texts.items() if named.search(text)} == {}
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -175,3 +177,23 @@ assert generators is splitbrain.harness.generator and generators.Mix is Mix
     assert "splitbrain.checkers.model is now" in run_program(python, moved, tmp_path)
     said = run_program(python, moved.replace("from splitbrain.", "from "), tmp_path)
     assert "checkers.model is now splitbrain.checkers.models.model" in said
+
+
+@pytest.mark.slow
+def test_the_readme_leads_to_a_failed_gate_a_replay_and_a_shrunk_run(python, tmp_path):
+    section = (ROOT / "README.md").read_text().split("\n## ")[1]
+    exit_codes = {}
+    printed = []
+    for line in re.findall(r"(?m)^splitbrain .*", section):
+        words = shlex.split(line)
+        done = subprocess.run([python, "-m", *words], cwd=tmp_path, capture_output=True, text=True, timeout=400)
+        exit_codes[words[1]] = done.returncode
+        printed += done.stdout.splitlines()
+
+    assert exit_codes == {"campaign": 1, "gate": 1, "replay": 1, "shrink": 0}, printed
+    assert list(tmp_path.glob("store/night-*/junit.xml"))
+    assert (tmp_path / "store/latest/shrink.json").exists()
+    assert (tmp_path / "store/latest/report.html").exists()
+    quoted = "".join(re.findall(r"(?s)```text\n(.*?)```", section)).splitlines()
+    # How far a run shrinks within its budget depends on the machine.
+    assert [line for line in quoted if line not in printed and not line.startswith("shrunk ")] == []
