@@ -14,6 +14,7 @@ from . import libc
 _CLONE_NEWNS = 0x20000
 _RECURSIVE_SLAVE = 0x80000 | 0x4000  # MS_SLAVE | MS_REC
 _MS_BIND = 0x1000
+_REMOUNT_READ_ONLY = _MS_BIND | 0x20 | 0x1 | 0x2 | 0x4  # MS_REMOUNT | MS_RDONLY | MS_NOSUID | MS_NODEV
 _MNT_DETACH = 0x2
 # These two system calls have the same numbers on all architectures.
 _OPEN_TREE = 428
@@ -41,13 +42,13 @@ def unmount(target: Path) -> None:
     libc.call("umount2", bytes(target), _MNT_DETACH)
 
 
-def share_mount(path: Path, namespace: int, target: Path | None = None) -> None:
+def share_mount(path: Path, namespace: int, target: Path | None = None, is_read_only: bool = False) -> None:
     """Mount the directory at `target`, by default the same path, in another namespace, unless it is there already.
 
     `namespace` is an open descriptor. This needs no mount propagation, so nothing is mounted anywhere else. What is
     mounted below the target stays visible.
     """
-    if code := run_in_child(lambda: _attach_copy(path, namespace, target or path)):
+    if code := run_in_child(lambda: _attach_copy(path, namespace, target or path, is_read_only)):
         raise OSError(code, f"cannot mount {path} in another namespace: {os.strerror(code)}")
 
 
@@ -56,16 +57,22 @@ def show_as_init(pid: int, namespace: int) -> None:
 
     def cover() -> None:
         libc.call("setns", namespace, _CLONE_NEWNS)
-        if Path("/proc/1/stat").read_bytes().startswith(b"1 "):
+        # The earlier process may just have been killed, and then nothing in /proc/1 can be read.
+        if all(mount != Path("/proc/1") for mount, _ in list_mounts()):
             libc.call("mount", b"/proc/%d" % pid, b"/proc/1", None, _MS_BIND, None)
 
     if code := run_in_child(cover):
         raise OSError(code, f"cannot mount /proc/1 in another namespace: {os.strerror(code)}")
 
 
-def list_mounts() -> list[tuple[Path, str]]:
-    """Return the mount point and the type of each file system in this process's namespace."""
-    lines = Path("/proc/self/mounts").read_text(encoding="utf-8", errors="replace").splitlines()
+def list_mounts(proc: int | None = None) -> list[tuple[Path, str]]:
+    """Return the mount point and the type of each file system in this process's namespace.
+
+    `proc` is a descriptor of /proc, for a process that has entered a namespace whose own /proc does not show it.
+    """
+    path = "/proc/self/mounts" if proc is None else "self/mounts"
+    with open(os.open(path, os.O_RDONLY, dir_fd=proc), encoding="utf-8", errors="replace") as table:
+        lines = table.read().splitlines()
     fields = (line.split(" ")[1:3] for line in lines)
     return [(Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), path)), kind) for path, kind in fields]
 
@@ -85,13 +92,14 @@ def run_in_child(work: Callable[[], None]) -> int:
     return code if code >= 0 else errno.EPERM  # a seccomp filter may kill instead of refusing
 
 
-def _attach_copy(path: Path, namespace: int, target: Path) -> None:
+def _attach_copy(path: Path, namespace: int, target: Path, is_read_only: bool) -> None:
     copy = libc.system_call(_OPEN_TREE, _AT_FDCWD, bytes(path), _OPEN_TREE_CLONE)
+    proc = os.open("/proc", os.O_PATH)
     libc.call("setns", namespace, _CLONE_NEWNS)
     target = target.resolve()
     if target.stat().st_dev == os.fstat(copy).st_dev:
         return
-    below = {mount for mount, _ in list_mounts() if target in mount.parents}
+    below = {mount for mount, _ in list_mounts(proc) if target in mount.parents}
     trees = {
         mount: libc.system_call(_OPEN_TREE, _AT_FDCWD, bytes(mount), _OPEN_TREE_CLONE | _AT_RECURSIVE)
         for mount in below
@@ -105,3 +113,5 @@ def _attach_copy(path: Path, namespace: int, target: Path) -> None:
             else:
                 mount.touch()
         libc.system_call(_MOVE_MOUNT, tree, b"", _AT_FDCWD, bytes(mount), _MOVE_MOUNT_F_EMPTY_PATH)
+    if is_read_only:
+        libc.call("mount", None, bytes(target), None, _REMOUNT_READ_ONLY, None)

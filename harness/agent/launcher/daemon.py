@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import os
-import platform
 import socket
 import struct
 import threading
@@ -18,22 +17,14 @@ from pathlib import Path
 
 from .. import layer_rpc, mounts
 from ..clock_layer.handlers import ClockLayer
-from . import launch_aarch64, launch_x86_64
-from .seccomp import INSTRUCTION, Abi, Listener, Notification, Rule, SystemCall, compile_filter, run_in_thread
+from . import handshake
+from .seccomp import Abi, Listener, Notification, Rule, SystemCall, compile_filter, run_in_thread
 
-# The names of the daemon's files.
-EXECUTABLE = "launch"
-LAUNCH_SOCKET = "launch.sock"
 CONTROL_SOCKET = "launcher.sock"
-
-EXECUTABLES = {"x86_64": launch_x86_64.CODE, "aarch64": launch_aarch64.CODE}
 
 _SYNC_AND_SYNCFS = {Abi.X86_64: (162, 306), Abi.I386: (36, 344), Abi.AARCH64: (81, 267), Abi.ARM: (36, 373)}
 _SYNC_CALLS = tuple(SystemCall(abi, number) for abi, numbers in _SYNC_AND_SYNCFS.items() for number in numbers)
-_WORD = struct.Struct("=I")
-"""A count or an error number in the handshake, which launch.c describes."""
 _CREDENTIALS = struct.Struct("=i8x")  # struct ucred, which begins with the pid
-_MAX_DESCRIPTORS = 2
 _MAX_PROBLEMS = 20
 
 
@@ -64,7 +55,8 @@ class Daemon:
     def serve(self) -> None:
         """Create the files, and serve until the agent asks to stop."""
         directory = self._options.directory
-        _write_executable(directory / EXECUTABLE)
+        handshake.write_executable(directory)
+        launch_mode = 0o666 if self._options.any_user else 0o600
         verbs: layer_rpc.Verbs = {
             "set_clock": lambda **setting: self._require_clock().set_clock(**setting),
             "read_clock": lambda: self._require_clock().page.read_evidence(),
@@ -74,7 +66,7 @@ class Daemon:
             "stop": self._stop,
         }
         with (
-            layer_rpc.listen(directory / LAUNCH_SOCKET, 0o666 if self._options.any_user else 0o600) as launches,
+            layer_rpc.listen(directory / handshake.LAUNCH_SOCKET, launch_mode) as launches,
             layer_rpc.listen(directory / CONTROL_SOCKET) as control,
         ):
             run_in_thread(self._accept_launches, launches.dup())
@@ -107,7 +99,8 @@ class Daemon:
                 listener = self._shake_hands(connection)
         except ConnectionError:  # the launcher was killed
             return
-        if not listener:
+        except handshake.FilterError as error:
+            self._report(str(error))
             return
         for notification in listener.receive(self._sync_in_case):
             if notification.call in _SYNC_CALLS:
@@ -115,42 +108,36 @@ class Daemon:
             else:
                 self._require_clock().handle(notification)
 
-    def _shake_hands(self, connection: socket.socket) -> Listener | None:
-        """Return the listener of the launcher's filter; None if the launcher has failed or was killed."""
-        connection.sendall(_WORD.pack(len(self._filter) // INSTRUCTION.size) + self._filter)
-        message, descriptors, _, _ = socket.recv_fds(connection, _WORD.size, _MAX_DESCRIPTORS)
-        if not descriptors:
-            if len(message) == _WORD.size:
-                # Without an error, the launcher has sent descriptors for which this process had no room.
-                error = _WORD.unpack(message)[0] or errno.EMFILE
-                self._report(f"the launcher could not install its seccomp filter: {os.strerror(error)}")
-            return None
-        listener = Listener(descriptors[0])
-        namespace = descriptors[1] if descriptors[1:] else None
+    def _shake_hands(self, connection: socket.socket) -> Listener:
+        """Return the listener of the launcher's filter."""
+        handshake.send_filter(connection, self._filter)
+        descriptor, namespace = handshake.receive_descriptors(connection)
+        listener = Listener(descriptor)
         (pid,) = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
-        error = self._share_mount(namespace, pid)
-        if namespace is not None:
-            os.close(namespace)
-        connection.sendall(_WORD.pack(error))
+        code = 0
+        try:
+            self._share_mounts(namespace, pid)
+        except OSError as error:
+            code = error.errno or errno.EIO
+            if not handshake.has_hung_up(connection):  # otherwise a fault has killed it, and it needs no mounts
+                self._report(error.strerror or str(error))
+        finally:
+            if namespace is not None:
+                os.close(namespace)
+        handshake.send_result(connection, code)
         return listener
 
-    def _share_mount(self, namespace: int | None, pid: int) -> int:
-        """Make the mounts visible to a launcher, if there are any to share. Return the error number, or 0."""
+    def _share_mounts(self, namespace: int | None, pid: int) -> None:
+        """Make the mounts visible to a launcher, if there are any to share. Raises OSError."""
         pairs = self._options.share_mount
         if namespace is None and pairs:
-            self._report(f"cannot mount {pairs[0][0]} for a program that has no /proc")
-            return errno.ENOENT
+            raise OSError(errno.ENOENT, f"cannot mount {pairs[0][0]} for a program that has no /proc")
         if namespace is None:
-            return 0
-        try:
-            for source, target in pairs:
-                mounts.share_mount(source, namespace, target)
-            if self._options.as_init:
-                mounts.show_as_init(pid, namespace)
-        except OSError as error:
-            self._report(error.strerror or str(error))
-            return error.errno or errno.EIO
-        return 0
+            return
+        if self._options.as_init:  # first, so that a command in a new container cannot overtake its program
+            mounts.show_as_init(pid, namespace)
+        for source, target in pairs:
+            mounts.share_mount(source, namespace, target)
 
     def _sync_in_case(self) -> None:
         """Treat a call that a signal has withdrawn as a sync, since sync(2) cannot tell its caller that it failed.
@@ -174,10 +161,3 @@ class Daemon:
             notification.return_error(errno.EIO)
         else:
             notification.return_result()
-
-
-def _write_executable(path: Path) -> None:
-    temporary = path.with_suffix(".tmp")  # because an earlier launcher may be running, and cannot be overwritten
-    temporary.write_bytes(EXECUTABLES[platform.machine()])
-    temporary.chmod(0o755)
-    temporary.replace(path)

@@ -13,7 +13,8 @@ from pathlib import Path
 
 from .. import layer_rpc
 from ..deadline import Deadline, run_patiently, watch_process
-from .daemon import CONTROL_SOCKET, EXECUTABLE, EXECUTABLES
+from .daemon import CONTROL_SOCKET
+from .handshake import EXECUTABLE, EXECUTABLES
 
 _MIN_KERNEL = (5, 9)
 """Since then, a listener learns that its processes have ended."""

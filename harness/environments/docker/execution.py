@@ -30,6 +30,7 @@ _FRAME_HEADER = struct.Struct(">BxxxL")
 MARK_VARIABLE = "SPLITBRAIN_COMMAND_ID"
 _START_ERROR = "OCI runtime exec failed"
 """How the engine begins its message, on the command's stdout, if it cannot start the command."""
+_CANNOT_EXECUTE = 126
 _EXIT_CODE_TIMEOUT_S = 5.0
 _POLL_S = 0.01
 _KILL_SCRIPT = """
@@ -128,6 +129,7 @@ class ContainerCommand(ExecChannel):
         self._kept_stdout = BoundedOutput()
         self._kept_stderr = BoundedOutput()
         self._status: int | None = None
+        self._has_pid = True
         self._is_closed = False
         if stdin:
             threading.Thread(target=self._write_input, args=(stdin,), name="docker", daemon=True).start()
@@ -155,6 +157,7 @@ class ContainerCommand(ExecChannel):
         while True:
             state = self._client.api.exec_inspect(self._execution)
             if not state["Running"] and state["ExitCode"] is not None:
+                self._has_pid = bool(state.get("Pid"))
                 return int(state["ExitCode"])
             if deadline.has_passed():
                 raise ConnectionResetError("the connection to the command was lost")
@@ -164,11 +167,20 @@ class ContainerCommand(ExecChannel):
         self._is_closed = True
         super().close()
 
+    @property
+    def was_refused(self) -> bool:
+        """Whether the output is the engine's reason for not starting the command."""
+        stdout = self._kept_stdout.text()
+        if self._status and stdout.startswith(_START_ERROR):
+            return True
+        # For a container that is just ending, there are several messages. The engine ends each of them like this.
+        return self._status == _CANNOT_EXECUTE and not self._has_pid and stdout.endswith("\r\n")
+
     def result(self) -> CommandResult:
         """Return the output so far, with the exit status if there is one."""
         stdout = self._kept_stdout.text()
         stderr = self._kept_stderr.text()
-        if self._status and stdout.startswith(_START_ERROR):
+        if self.was_refused:
             return CommandResult(NOT_STARTED, stderr=stdout)
         return CommandResult(self._status, stdout, stderr)
 

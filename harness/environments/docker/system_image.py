@@ -87,9 +87,13 @@ class PodEnvironment(UnmodifiedImageEnvironment, DockerEnvironment):
 
     async def _execute(self, node: Node, command: list[str], stdin: str, timeout_s: float) -> CommandResult:
         """Run the command in the node's container or, while the node is down, in a new one on the same volume."""
-        if await self._inspect_running(node):
-            launcher = self._find_launcher(node)
+        launcher = self._find_launcher(node)
+        try:
             return await super()._execute(node, [launcher, *command] if launcher else command, stdin, timeout_s)
+        except ProcessLookupError:  # the command has not started
+            states = await self._inspect_running(node)
+            if any(state.paused for state in states.values()):
+                raise
         name = await self._create_node_container(node, f"command-{secrets.token_hex(4)}", command, is_command=True)
         run = partial(containers.run_to_completion, name=name, timeout_s=timeout_s, stdin=stdin)
         result = await self._engine.call(f"run a command on {node}", run, timeout_s + ENGINE_DEADLINE_S)

@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from docker.types import CancellableStream
 
 _POLL_S = 0.1
+_COMMAND_POLL_S = 1.0
 
 T = TypeVar("T")
 
@@ -242,11 +243,20 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
         container = next((name for name, state in states.items() if not state.paused), None)
         if container is None:
             raise ProcessLookupError(f"{node}: its container is {'paused' if states else 'not running'}")
+        before = states[container]
         self._nodes_with_commands.add(node)
         mark = f"{self._token}-{secrets.token_hex(8)}"
         variables = {**ask_adapter(self._system, "variables", *self._adapter_arguments(node)), MARK_VARIABLE: mark}
         start = partial(ContainerCommand, container=container, command=command, variables=variables, stdin=stdin)
-        with closing(await self._engine.open(f"run a command on {node}", start)) as running:
+        try:
+            running = await self._engine.open(f"run a command on {node}", start)
+        except EnvironmentFailure as failure:
+            if not isinstance(failure.__cause__, TimeoutError):  # or the command may have started
+                await self._require_undisturbed(node, container, before)
+            raise
+
+        watch = asyncio.create_task(self._close_after_exit(container, before, running))
+        with closing(running):
             try:
                 # Shielded, or a cancellation would wait for the thread, which ends only when the command is closed.
                 await asyncio.shield(run_in_thread("docker", running.wait, timeout_s))
@@ -258,7 +268,32 @@ class UnmodifiedImageEnvironment(EngineEnvironment):
                 return result._replace(status=None)
             except OSError as error:
                 raise EnvironmentFailure(f"docker: run a command on {node}: {error}") from error
-            return running.result()
+            finally:
+                watch.cancel()
+
+        if running.was_refused:
+            await self._require_undisturbed(node, container, before)
+        result = running.result()
+        if result.status is None:  # `watch` has closed it
+            return result._replace(status=containers.SIGKILL_EXIT_CODE)
+        return result
+
+    async def _require_undisturbed(self, node: Node, container: str, before: containers.ContainerState) -> None:
+        """Raise ProcessLookupError if a fault or an exit explains why a command did not start in the container."""
+        is_stopping = container in self._known_stopped
+        state = await self._call_container(f"look at {node}", container, containers.inspect_state)
+        if is_stopping or state != before:
+            raise ProcessLookupError(f"{node}: its container is {'paused' if state.paused else 'not running'}")
+
+    async def _close_after_exit(self, name: str, before: containers.ContainerState, command: ContainerCommand) -> None:
+        """Close a command whose container has ended. If it started just then, the engine may never report its end."""
+        state = before
+        with suppress(EnvironmentFailure):  # the command still has its timeout
+            while state.pid == before.pid:
+                await asyncio.sleep(_COMMAND_POLL_S)
+                state = await self._call_container("look at a container", name, containers.inspect_state)
+            await asyncio.sleep(_COMMAND_POLL_S)  # for the last output, and for a status that is on its way
+            command.close()
 
     async def observe(self, node: Node) -> NodeObservation:
         """Return the agent's observation, with the container's pid and pause state, and without a CPU quota.
