@@ -51,11 +51,14 @@ class DataFiles:
         self._data = directory.resolve() / "data"
         self._copies = directory / COPIES_DIRECTORY
 
-    def clear(self) -> int:
-        """Delete everything, and return how many files there were."""
+    def clear(self, kept: Collection[str] = ()) -> int:
+        """Delete everything, and return how many files there were. `kept` directories at the top are only emptied."""
         count = len(self._match(ALL_FILES))
         self._data.mkdir(exist_ok=True)
+        paths: list[Path] = []
         for path in self._data.iterdir():
+            paths += path.iterdir() if path.name in kept else [path]
+        for path in paths:
             if path.is_dir() and not path.is_symlink():
                 shutil.rmtree(path)
             else:

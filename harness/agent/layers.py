@@ -2,6 +2,7 @@
 
     disk_layer    covers the node's data directory with a FUSE file system that can lose unsynced writes
     launcher      starts the node's programs under a seccomp filter: it reports sync(2), and applies `clock_layer`
+    views         shows the disk layer to other containers that mount the node's data
 
 The daemons outlive the agent and the node. Their state is in files, so that a new agent can take over.
 """
@@ -33,6 +34,8 @@ CLOCK = "clock"
 
 LAUNCHER = ".layers/launch"
 """The program, relative to the node's directory, that runs its arguments under the layers."""
+VIEWS = ".layers/views"
+"""The directory, relative to the node's, that has a directory with a launcher for each viewer of the node's data."""
 
 _EXIT_DELAY_S = 1.0
 _DEADLINE_S = 10.0
@@ -112,6 +115,7 @@ class FaultLayers:
         self._root = self._launch.parent
         self._disk = _Daemon(self._root, "disk_layer")
         self._launcher = _Daemon(self._root, "launcher")
+        self._views = _Daemon(self._root, "views")
         self._clock_marker = self._root / "has-clock"
         self._baseline_file = self._root / "baseline.json"
         self._damage_file = self._root / "damage.json"
@@ -157,6 +161,15 @@ class FaultLayers:
             self._clock_marker.touch()
             options += ["--clock", clock]
         self._launcher.start(str(self._root), *options)
+
+    def install_views(self, views: Mapping[str, Sequence[tuple[str, str, bool]]]) -> None:
+        """Let other containers mount the disk layer. Each has `views.Mounts`, with sources relative to the data."""
+        self._disk.call("admit_viewers")
+        absolute = {
+            viewer: [(str(self._data / source), target, is_read_only) for source, target, is_read_only in wanted]
+            for viewer, wanted in views.items()
+        }
+        self._views.start(str(self._root), json.dumps(absolute))
 
     def wrap(self, command: Sequence[str]) -> list[str]:
         """Return the command that runs this one under the layers, if there are any."""
@@ -225,7 +238,8 @@ class FaultLayers:
         try:
             if self._disk.is_installed:
                 self._disk.call("counts")
-            return list(self._launcher.call("problems")) if self._launcher.is_installed else []
+            daemons = [daemon for daemon in (self._launcher, self._views) if daemon.is_installed]
+            return [problem for daemon in daemons for problem in daemon.call("problems")]
         except ProcessError as error:
             self._abort_dead_disk()
             return [str(error)]
@@ -237,8 +251,9 @@ class FaultLayers:
 
     def remove(self) -> None:
         """Stop the daemons and delete their files. The node's data becomes ordinary files."""
-        if self._launcher.is_installed:
-            self._launcher.stop()
+        for daemon in (self._launcher, self._views):
+            if daemon.is_installed:
+                daemon.stop()
         if self._disk.is_installed:
             self._disk.stop(export=True)
         remove_leftovers(self._root.parent)

@@ -207,6 +207,10 @@ class Agent:
         """Start the daemons of the layers. All later commands run under them."""
         self._layers.install(has_disk, clock, is_machine_shared, is_for_image, targets, as_init)
 
+    def install_views(self, views: Mapping[str, Sequence[tuple[str, str, bool]]]) -> None:
+        """Let other containers mount the disk layer."""
+        self._layers.install_views(views)
+
     def share_disk(self, pid: int) -> None:
         """Make the disk layer visible in the mount namespace of that process too."""
         with open(f"/proc/{pid}/ns/mnt", "rb") as namespace:

@@ -158,7 +158,8 @@ def judge(
     Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
     take long.
     """
-    if observations.layer_failure is not None:  # any violation will be withdrawn
+    is_history_in_doubt = any("linearizable" in excuse.checks for excuse in observations.excuses)
+    if observations.layer_failure is not None or is_history_in_doubt:  # a violation would be withdrawn
         on_violation = _do_nothing
     faults = _list_faults(events, observations)
     requests = Requests(test, observations, faults, events)

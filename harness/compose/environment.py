@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import posixpath
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -20,7 +21,7 @@ from splitbrain.harness.agent.layers import CLOCK, DISK
 from splitbrain.harness.agent.measurements import NO_ROLE, PortUse
 from splitbrain.harness.compose import calls, network, program
 from splitbrain.harness.compose.clients import ServiceClients
-from splitbrain.harness.compose.data import NodeData
+from splitbrain.harness.compose.data import FILLED, NodeData
 from splitbrain.harness.compose.expansion import expand_replicas, name_replicas
 from splitbrain.harness.compose.files import list_mounted, read_texts
 from splitbrain.harness.compose.helpers import HelperDependencies
@@ -29,7 +30,7 @@ from splitbrain.harness.compose.lasting import Activity, LastingHelpers
 from splitbrain.harness.compose.mounts import Storage
 from splitbrain.harness.compose.ports import watch_published_ports
 from splitbrain.harness.compose.program import Model
-from splitbrain.harness.compose.services import describe_node, describe_service
+from splitbrain.harness.compose.services import describe_node, describe_service, prepend_launcher
 from splitbrain.harness.compose.startup import (
     Dependencies,
     ServiceExited,
@@ -37,11 +38,15 @@ from splitbrain.harness.compose.startup import (
     describe_unhealthy,
     is_restarted,
 )
+from splitbrain.harness.compose.subnet import FileSubnet
 from splitbrain.harness.compose.system import ComposeSystem, list_jobs
+from splitbrain.harness.compose.viewers import Viewers
+from splitbrain.harness.compose.views import View
 from splitbrain.harness.environments.base import (
     Capability,
     Dependency,
     Deployment,
+    Doubt,
     Node,
     NodeObservation,
     Obstacle,
@@ -112,6 +117,8 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         """The service of each node, without what differs between its containers."""
         self._image_details: dict[str, Model] = {}
         self._storage: Storage | None = None
+        self._covered: set[Node] = set()
+        self._address_doubt: str | None = None
         self._restarts: dict[Node, tuple[int, int]] = {}
         """How often in a row each node has been restarted after an exit, and when it may be again."""
         self._unstarted: dict[str, str] = {}
@@ -163,13 +170,27 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             return self.images[self._system.upgrade_image]
         return self.images[self._service_of[node]]
 
+    @property
+    def _file_subnet(self) -> FileSubnet:
+        return FileSubnet(self._engine, self._run_name, self._original, self.images, self.warnings)
+
+    async def _create_network(self, is_internal: bool) -> IPv4Network:
+        pool = network.choose_pool(self._original, self.nodes, self._subnet)
+        if pool and await self._file_subnet.create_network(pool, is_internal, is_requested=bool(self._subnet)):
+            return pool.subnet
+        return await super()._create_network(is_internal)
+
     def _assign_endpoints(self, subnet: IPv4Network) -> dict[Node, tuple[str, int]]:
-        preferred = network.keep_last_numbers(self._original, subnet, self.nodes)
+        if pool := network.choose_pool(self._original, self.nodes, subnet):
+            addresses = network.place_nodes(self._original, pool, self.nodes)
+        else:
+            addresses = {node: address for node, (address, _) in super()._assign_endpoints(subnet).items()}
+            addresses |= network.keep_last_numbers(self._original, subnet, self.nodes)
         ports = self._system.port
         endpoints = {}
-        for node, (address, _) in super()._assign_endpoints(subnet).items():
+        for node, address in addresses.items():
             port = ports if isinstance(ports, int) else ports[self._service_of[node]]
-            endpoints[node] = preferred.get(node, address), port
+            endpoints[node] = address, port
         return endpoints
 
     def _plan_network(self) -> network.Network:
@@ -194,8 +215,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         await gather_all(self._call_agent(node, "share") for node in self.nodes)
         plan = self._plan_network()
         self._model = plan.model
+        moved = network.map_addresses(self._original, self._used_subnet, self._addresses)
+        self._address_doubt = await self._file_subnet.check_moved(moved, is_requested=bool(self._subnet))
         self._storage = await self._prepare_storage()
-        await self._require_faults()
         self._announce([*plan.notices, *self._storage.notices])
         if not self._layers.wanted:  # then the agents do not see the nodes' processes
             self.stray_data = None
@@ -282,6 +304,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         storage.replace_mounts()
 
         self._data = NodeData(self._engine, self._run_name, storage, agents)
+        await self._require_faults()  # this decides whether the viewers need launchers
+        self._viewers = Viewers(
+            storage, self._order_filling_jobs_first(storage), DISK in self._layers.wanted, self.warnings
+        )
         await self._data.create()
         copies = f"{resources.VOLUME}/{calls.COPIES}"
         for path, text in edits.items():
@@ -291,16 +317,16 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         assert self.stray_data is not None
         for node, directories in storage.data.items():
             self.stray_data.add_volumes(node, [*directories, copies])
-        if self._system.jobs and self._purpose.needs_data:
-            self._order_filling_jobs_first(storage)
         return storage
 
-    def _order_filling_jobs_first(self, storage: Storage) -> None:
-        """Let each node wait for the jobs that write to its data, which is saved and covered when the node starts."""
-        for node in storage.data:
-            for job in self._jobs:
-                if storage.fills(job, node):
-                    self._start_order.wait_for_job(node, job)
+    def _order_filling_jobs_first(self, storage: Storage) -> set[str]:
+        """Let each node wait for the jobs that write to its data, which is saved when it starts. Return those jobs."""
+        if not self._system.jobs or not self._purpose.needs_data:
+            return set()
+        filling = [(node, job) for node in storage.data for job in self._jobs if storage.fills(job, node)]
+        for node, job in filling:
+            self._start_order.wait_for_job(node, job)
+        return {job for _, job in filling}
 
     def _plan_edits(self) -> dict[str, str]:
         """Return the new content of each mounted file that mentions a fixed address."""
@@ -329,6 +355,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         services = self._model["services"]
         for name in services.keys() - {*self.nodes}:
             services[name] = describe_service(services[name], self._image_details[self._image(name)], self._labels)
+            self._add_view_launchers(name, services[name])
         for node in self.nodes:
             self._templates[node] = services[node]
             container = self._define_node(node, node, "program", self._read_commands(node)[NO_ROLE])
@@ -340,6 +367,12 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         created = await self._engine.call("list the services", partial(calls.list_services, run=self._run_name))
         self._helpers = {name: container for name, container in created.items() if name not in self.nodes}
 
+    def _add_view_launchers(self, name: str, service: Model) -> None:
+        service["volumes"] += self._viewers.list_launcher_mounts(name)
+        for launcher in reversed(self._viewers.list_launchers(name)):
+            service.setdefault("command", None)
+            prepend_launcher(service, self._image_details[self._image(name)], launcher)
+
     def _define_node(self, node: Node, name: str, suffix: str, command: list[str]) -> str:
         """Add a service with that name to the model, for a new container of the node. Return the container's name."""
         agent = self._agent_container(node)
@@ -347,6 +380,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         variables = ask_adapter(self._system, "variables", *self._adapter_arguments(node))
         service = describe_service(self._templates[node], image, self._labels)
         service = describe_node(service, image, agent, self._find_launcher(node), command, variables)
+        self._add_view_launchers(node, service)
         container = f"{agent}-{suffix}"
         self._model["services"][name] = {**service, "container_name": container}
         self._unstarted[container] = name
@@ -366,6 +400,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         self, node: Node, suffix: str, command: list[str], is_command: bool
     ) -> containers.NodeContainerSpec:
         spec = super()._describe_container(node, suffix, command, is_command)
+        if spec.launcher is not None:  # the node's own must be the last, because its filter stays in use
+            first, *others = [*self._viewers.list_launchers(node), spec.launcher]
+            spec = dataclasses.replace(spec, launcher=first, command=[*others, *command])
         service = self._templates[node]
         variables = {name: value for name, value in service.get("environment", {}).items() if value is not None}
         return dataclasses.replace(
@@ -393,10 +430,13 @@ class ComposeEnvironment(PodEnvironment, Deployment):
                 return str(error)
             raise EnvironmentFailure(f"{error}, which {await self._describe_exit(error.service)}") from None
 
+        waits = {name: wait or self._viewers.find_wait(name, states) for name, wait in waits.items()}
         due = [name for name, wait in waits.items() if wait is None]
         nodes = [name for name in due if name in self.nodes]
         helpers = [name for name in due if name not in self.nodes]
-        await gather_all(map(self._cover_data, nodes))
+        viewed = {node for name in due for node in self._viewers.list_viewed(name)}
+        await gather_all(map(self._cover_data, {*nodes, *(viewed - self._covered)}))
+        await self._create_viewed_directories(due)
         self._started.update(due)
         starts = [self._start_first_time(node) for node in nodes]
         if helpers:
@@ -408,10 +448,29 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         await self._call_compose("up", "--detach", "--no-deps", "--no-recreate", *names)
 
     async def _cover_data(self, node: Node) -> None:
-        """Start the node's layers, now that its image and its init containers have filled its volumes."""
+        """Start the node's layers, now that its image and its init containers have filled its volumes.
+
+        If a viewer starts before the node, this happens twice, so that the saved data has what the viewer has written.
+        """
         assert self._storage is not None
         await self._data.fill(node, self._find_container(node))
         await self._layers.install(is_for_image=True, targets={node: self._storage.data[node]}, as_init=True)
+        if views := self._viewers.describe_for_agent(node):
+            await self._call_agent(node, "install_views", views=views)
+        self._covered.add(node)
+
+    async def _create_viewed_directories(self, viewers: Collection[str]) -> None:
+        """Create the subdirectories that these services mount. The engine would let only root write to them."""
+        for view in self._viewers.live:
+            if view.viewer in viewers and view.inside != Path():
+                await self._run_on_view(view, 'umask 0 && mkdir -p "$0"')
+
+    async def _run_on_view(self, view: View, script: str) -> str:
+        """Return the output of a shell script beside the node. Its `$0` is the path that the view should show."""
+        assert self._storage is not None
+        path = f"{self._locations[view.node].data}/{view.locate(self._storage)}"
+        run = partial(calls.run_in_container, command=["sh", "-c", script, path])
+        return await self._call_container(f"reach the data of {view.node}", self._agent_container(view.node), run)
 
     async def _start_first_time(self, node: Node) -> None:
         await self._run_setup_commands(node)
@@ -421,14 +480,26 @@ class ComposeEnvironment(PodEnvironment, Deployment):
     async def start(self, node: Node) -> None:
         self._restarts.pop(node, None)
         container = self._current[node][NO_ROLE]
-        if container not in self._unstarted:
+        if container in self._unstarted:
+            service = self._unstarted.pop(container)
+            self._known_stopped.discard(container)
+            await self.crashes.record(node)
+            await self._start_services([service])
+            self._count(node, NO_ROLE, starts=1)
+        else:
             await super().start(node)
-            return
-        service = self._unstarted.pop(container)
-        self._known_stopped.discard(container)
-        await self.crashes.record(node)
-        await self._start_services([service])
-        self._count(node, NO_ROLE, starts=1)
+        if await self._ask_about_viewers(node, "has_outdated_files"):  # from now on, those miss the node's writes
+            self._viewers.note_outdated_files(node, await self._list_running())
+
+    async def _ask_about_viewers(self, node: Node, question: str) -> bool:
+        """Return the answer of the node's disk layer; False if no other service mounts one."""
+        if not self._viewers.describe_for_agent(node):
+            return False
+        return bool(await self._call_agent(node, "call_layer", layer=DISK, method=question, arguments={}))
+
+    async def _list_running(self) -> list[str]:
+        states = await self._inspect_services()
+        return [name for name, state in states.items() if state.exit_code is None]
 
     async def restart_exited(self, nodes: Collection[Node], restart: StartNode, is_startup: bool = False) -> bool:
         """Apply the nodes' restart policies, with delays that grow as the engine's do."""
@@ -599,9 +670,12 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
     async def clear(self, node: Node) -> int:
         """Delete the node's data, and put back what its volumes held before its first start."""
-        count = await super().clear(node)
+        assert self._storage is not None
+        volumes = list(self._storage.data[node].values())  # a viewer's mount would not show a new directory
         async with self._layers.maintenance(node):
+            count = msgspec.convert(await self._access_data(node, "clear", kept=volumes), int)
             await self._data.restore(node)
+        self._viewers.note_wipe(node, await self._list_running())
         return count
 
     async def describe_stray_data(self) -> str | None:
@@ -617,6 +691,42 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             return await self._data.find_sharing()
         except EnvironmentFailure as failure:
             return f"the nodes' data could not be checked: {failure}"
+
+    async def list_doubts(self) -> Sequence[Doubt]:
+        doubts = []
+        if self._address_doubt is not None:
+            doubts.append(Doubt(self._address_doubt, reaches_nodes=True))
+        if not self._started.issuperset(self.nodes):
+            return doubts
+        for node in self.nodes:
+            with suppress(EnvironmentFailure):  # a layer that has failed puts the whole run in doubt
+                if await self._ask_about_viewers(node, "has_viewer_written"):
+                    self._viewers.note_writes(node, self._started - self._exited_helpers)
+        for view, problem in self._viewers.stale.items():
+            try:
+                doubt = await self._assess_stale_view(view, problem)
+            except EnvironmentFailure:  # then nothing shows that it was harmless
+                doubt = Doubt(problem, reaches_nodes=True)
+            if doubt is not None:
+                doubts.append(doubt)
+        return doubts
+
+    async def _assess_stale_view(self, view: View, problem: str) -> Doubt | None:
+        """Return a doubt if what the viewer saw may have reached a client. What a mere auditor sees does not."""
+        if view.is_file and not await self._run_on_view(view, f'[ ! -e "$0" ] || find "$0" -newer {FILLED}'):
+            return None  # the node has not written it, so it is rather a certificate or a setting
+        dependencies = await gather_all(map(self.list_dependencies, self.nodes))
+        needed = {dependency.helper for of_node in dependencies for dependency in of_node}
+        if view.viewer in (*self.nodes, *needed):
+            return Doubt(problem, reaches_nodes=True)
+
+        if view.viewer == self._client_service or self._viewers.can_pass_on_files(view.viewer):
+            may_reach_clients = True
+        elif view.viewer in await self._list_running():
+            may_reach_clients = bool(await self._list_neighbours(view.viewer))
+        else:  # its network is gone, and with it the record of who has talked to it
+            may_reach_clients = view.viewer not in self._exited_helpers
+        return Doubt(problem, reaches_nodes=False) if may_reach_clients else None
 
     async def find_obstacles(self) -> Mapping[str, str]:
         obstacles = dict(await super().find_obstacles())

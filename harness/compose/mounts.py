@@ -11,6 +11,7 @@ import os
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from copy import deepcopy
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -26,6 +27,12 @@ def locate_in_source(mount: Model, path: str) -> Path:
     """Return where a path of the container is, relative to the source of the mount that contains it."""
     subpath = mount.get("volume", {}).get("subpath", "")
     return Path(subpath, Path(path).relative_to(mount["target"]))
+
+
+def find_innermost(mounts: Iterable[Model], path: str) -> Model | None:
+    """Return the innermost of the mounts that contains a path of the container."""
+    containing = [mount for mount in mounts if Path(path).is_relative_to(mount["target"])]
+    return max(containing, key=lambda mount: len(mount["target"]), default=None)
 
 
 @dataclass
@@ -58,11 +65,14 @@ class Storage:
     """For each node and each of its own copies, the mount in which the path was, and from which to fill it."""
     shared: dict[Path, dict[str, str]] = field(default_factory=dict)
     """For each directory that several nodes wrote to and now have copies of, its path in each of them."""
+    original_mounts: dict[str, list[Model]] = field(default_factory=dict)
+    """The mounts of each service, with the team's own sources."""
     notices: list[str] = field(default_factory=list)
 
     def replace_mounts(self) -> None:
         """Change the model. Call this once, before any other method."""
         self._normalize()
+        self.original_mounts = {name: deepcopy(self._mounts_of(name)) for name in self.model["services"]}
         self._expose_edited()
         # This needs the team's own paths, which the next step replaces.
         wanted = {node: self._list_copied_data(node) | set(self.listed) for node in self.roots}
@@ -94,8 +104,11 @@ class Storage:
 
     def find_mount(self, service: str, path: str) -> Model | None:
         """Return the innermost mount of the service that contains the path."""
-        mounts = [mount for mount in self._mounts_of(service) if Path(path).is_relative_to(mount["target"])]
-        return max(mounts, key=lambda mount: len(mount["target"]), default=None)
+        return find_innermost(self._mounts_of(service), path)
+
+    def drop_unused_volumes(self) -> None:
+        used = {mount["source"] for _, mount in self._list_mounts("volume")}
+        self.model["volumes"] = {key: volume for key, volume in self.model["volumes"].items() if key in used}
 
     def _mounts_of(self, service: str) -> list[Model]:
         """Return the model's own list of the service's mounts, which the caller may change."""
@@ -194,12 +207,12 @@ class Storage:
                 emptied.append(source)
                 self._redirect(source, {"type": "volume", "source": self._add_volume()})
             elif has_copy or source in self.edited or self._list_writers("bind", source):
-                self._redirect(source, {"source": self._copy(source), "bind": {"create_host_path": True}})
+                self._redirect(source, {"source": self.copy(source), "bind": {"create_host_path": True}})
 
         for section in ("configs", "secrets"):
             for definition in self.model.get(section, {}).values():
                 if definition.get("file") in self.edited:
-                    definition["file"] = self._copy(definition["file"])
+                    definition["file"] = self.copy(definition["file"])
 
         if emptied:
             hint = "to copy one, list it in `copied`"
@@ -213,7 +226,7 @@ class Storage:
             mount.pop("bind", None)
             mount.update(settings)
 
-    def _copy(self, source: str) -> str:
+    def copy(self, source: str) -> str:
         """Have the path copied, and return its copy's path on the engine's machine."""
         if self.locate_copy(source) is None:
             self.copies.append(source)

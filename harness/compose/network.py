@@ -9,7 +9,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Mapping
-from ipaddress import IPv4Network
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network
 from typing import NamedTuple
 
 from splitbrain.harness.compose.program import Model
@@ -22,6 +23,7 @@ _HOST_KEYS = ("hostname", "domainname", "dns", "dns_search", "dns_opt", "extra_h
 """The settings that only the container which owns a network can have. The Docker SDK has the same names for them."""
 _DROPPED_KEYS = ("container_name", "ports", "expose", "links", "external_links", "mac_address", "network_mode")
 """The settings that would clash with the team's own project, or that the run's network replaces."""
+_RESERVED_ADDRESSES = 3  # of the network, its gateway and the broadcast
 _ADDRESS = r"(?<![\d.])\d+(?:\.\d+){3}(?!\.?\d)"
 """An IPv4 address, such as that in `peer=172.20.0.2:7000`, but no part of a longer number such as `1.2.3.4.5`."""
 
@@ -31,6 +33,13 @@ class Host(NamedTuple):
 
     aliases: list[str]
     options: Mapping[str, object]
+
+
+class Pool(NamedTuple):
+    """An IPv4 subnet that the file declares."""
+
+    subnet: IPv4Network
+    gateway: str
 
 
 class Network(NamedTuple):
@@ -70,7 +79,7 @@ def move_to_network(
             settings["network_mode"] = f"container:{agent}" if agent else mode
 
     model["networks"] = {"default": {"name": name, "external": True}}
-    return Network(model, hosts, _list_notices(original))
+    return Network(model, hosts, _list_notices(original, bool(renamed)))
 
 
 def _block_names(service: Model, names: Collection[str], subnet: IPv4Network) -> None:
@@ -87,6 +96,52 @@ def list_addresses(service: Model) -> list[str]:
     """Return the service's fixed addresses."""
     networks = filter(None, service.get("networks", {}).values())
     return [settings["ipv4_address"] for settings in networks if "ipv4_address" in settings]
+
+
+def _list_pools(model: Model) -> dict[str, Pool]:
+    """Return the file's subnets by their spelling, which may be that of any address in them."""
+    pools = {}
+    for network in model.get("networks", {}).values():
+        for settings in network.get("ipam", {}).get("config", ()):
+            with suppress(ValueError, IndexError):  # it is an IPv6 subnet, or none that could be used
+                subnet = IPv4Network(settings.get("subnet", ""), strict=False)
+                pools[settings["subnet"]] = Pool(subnet, settings.get("gateway") or str(subnet[1]))
+    return pools
+
+
+def list_fixed(model: Model) -> list[str]:
+    """Return the subnets and the addresses that the file fixes."""
+    addresses = [address for service in model["services"].values() for address in list_addresses(service)]
+    return [*_list_pools(model), *addresses]
+
+
+def choose_pool(model: Model, nodes: Collection[str], requested: IPv4Network | None = None) -> Pool | None:
+    """Return the file's subnet that a run should keep: the requested one, or that with most addresses of nodes."""
+    services = model["services"].values()
+    needed = sum(service.get("network_mode", "bridge") == "bridge" for service in services) + _RESERVED_ADDRESSES
+    pools = [pool for pool in _list_pools(model).values() if pool.subnet.num_addresses >= needed]
+    if requested is not None:
+        pools = [pool for pool in pools if pool.subnet == requested]
+    return max(pools, key=lambda pool: len(_find_kept(model, pool.subnet).keys() & nodes), default=None)
+
+
+def _find_kept(model: Model, subnet: IPv4Network) -> dict[str, str]:
+    """Return the fixed addresses that are in the subnet, by service."""
+    kept = {}
+    for name, service in model["services"].items():
+        for address in list_addresses(service):
+            with suppress(ValueError):  # Compose does not check it
+                if IPv4Address(address) in subnet:
+                    kept[name] = address
+    return kept
+
+
+def place_nodes(model: Model, pool: Pool, nodes: Collection[str]) -> dict[str, str]:
+    """Return the nodes' addresses in a subnet of the file: their fixed ones, or else the first that are free."""
+    kept = _find_kept(model, pool.subnet)
+    taken = {pool.gateway, *kept.values()}
+    free = (address for address in map(str, pool.subnet.hosts()) if address not in taken)
+    return {node: kept.get(node) or next(free) for node in nodes}
 
 
 def keep_last_numbers(model: Model, subnet: IPv4Network, nodes: Collection[str]) -> dict[str, str]:
@@ -109,17 +164,21 @@ def keep_last_numbers(model: Model, subnet: IPv4Network, nodes: Collection[str])
 def add_helper_addresses(model: Model, subnet: IPv4Network, nodes: Mapping[str, str]) -> dict[str, str]:
     """Return the address of each service that has a network, given those of the nodes.
 
-    Helpers get fixed addresses too, from the top of the subnet, so that they keep them when they restart.
+    A helper without a fixed address in the subnet gets one from its top, so that it keeps it when it restarts.
     """
     services = model["services"]
     modes = {name: service.get("network_mode", "bridge") for name, service in services.items()}
     helpers = [name for name in services if name not in nodes and modes[name] == "bridge"]
-    downwards = (str(subnet[-index]) for index in range(2, subnet.num_addresses - 1))
-    free = (address for address in downwards if address not in nodes.values())
+    gateways = [pool.gateway for pool in _list_pools(model).values() if pool.subnet == subnet] or [str(subnet[1])]
+    taken = {*gateways, *nodes.values()}
+    kept = {name: address for name, address in _find_kept(model, subnet).items() if address not in taken}
+    taken.update(kept.values())
+    downwards = (str(subnet[-index]) for index in range(2, subnet.num_addresses))
+    free = (address for address in downwards if address not in taken)
 
     addresses = dict(nodes)
     for helper in helpers:
-        address = next(free, None)
+        address = kept.get(helper) or next(free, None)
         if address is None:
             raise UsageError(f"the subnet {subnet} is too small for {len(services)} services: choose one, --subnet")
         addresses[helper] = address
@@ -130,15 +189,12 @@ def add_helper_addresses(model: Model, subnet: IPv4Network, nodes: Mapping[str, 
 
 
 def map_addresses(model: Model, subnet: IPv4Network, addresses: Mapping[str, str]) -> dict[str, str]:
-    """Return the replacement of each fixed IPv4 address and subnet of the model."""
-    renamed = {}
-    for network in model.get("networks", {}).values():
-        for pool in network.get("ipam", {}).get("config", ()):
-            if re.match(_ADDRESS, pool.get("subnet", "")):
-                renamed[pool["subnet"]] = str(subnet)
+    """Return the replacement of each fixed IPv4 address and subnet of the model that changes."""
+    renamed = {spelling: str(subnet) for spelling, pool in _list_pools(model).items() if pool.subnet != subnet}
     for name, service in model["services"].items():
         for old in list_addresses(service):
-            renamed[old] = addresses[name]
+            if old != addresses[name]:
+                renamed[old] = addresses[name]
     return renamed
 
 
@@ -202,7 +258,7 @@ def list_machine_names(service: Model, services: Mapping[str, Model]) -> set[str
     return explicit | implicit
 
 
-def _list_notices(model: Model) -> list[str]:
+def _list_notices(model: Model, has_moved: bool) -> list[str]:
     """Return a sentence for each way in which a run's network differs from what the file asks for."""
     notices = []
     networks = model.get("networks", {})
@@ -212,7 +268,7 @@ def _list_notices(model: Model) -> list[str]:
         notices.append(f"networks: one private network replaces {names}")
 
     services = model["services"]
-    if any(list_addresses(service) for service in services.values()):
+    if has_moved:
         notices.append("fixed addresses: replaced in the Compose file and in mounted files, but not in images")
 
     mentioned = set()

@@ -92,6 +92,13 @@ class Obstacle(NamedTuple):
     since_ns: int = 0
 
 
+class Doubt(NamedTuple):
+    """Why the clients of even a correct system may get wrong answers or none. If it `reaches_nodes`, those may fail."""
+
+    reason: str
+    reaches_nodes: bool
+
+
 class Dependency(NamedTuple):
     """A helper that a node connects to, or that the project declares as its dependency.
 
@@ -461,6 +468,10 @@ class Deployment(ABC):
     @abstractmethod
     async def find_distortion(self) -> str | None:
         """Return how the run's changes to the project may have broken a correct system; None if nothing shows that."""
+
+    @abstractmethod
+    async def list_doubts(self) -> Sequence[Doubt]:
+        """Return the run's changes to the project that may explain a failure, but take nothing from a pass."""
 
 
 class Environment(Machines, FaultActions, Connections):

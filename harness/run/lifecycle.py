@@ -11,7 +11,7 @@ from splitbrain.harness.checks.exit_policy import find_unexplained_exits
 from splitbrain.harness.checks.judge import SYSTEM_CHECKS
 from splitbrain.harness.checks.logs import measure_logs
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, RunEntry
-from splitbrain.harness.cluster.ledger import NEMESIS_CHECK, RECOVERY
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY
 from splitbrain.harness.environments.base import Deployment, Programs
 from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure
@@ -172,11 +172,21 @@ class Teardown:
         observations.layer_failure = await self._find_layer_failure(retraction)
         every_check = [*SYSTEM_CHECKS, *observations.custom_checks]
         session.cluster.ledger.doubt_run(observations.layer_failure, checks=every_check, untested=[NEMESIS_CHECK])
+        await self._record_deployment_doubts(every_check)
         observations.images = session.environment.images
         await stop_abandoned_faults(session.cluster)
         await fetch_logs(session)
         if not is_interrupted:
             await keep_crashes(session.test, session.cluster, observations, session.recorder, session.directory.path)
+
+    async def _record_deployment_doubts(self, every_check: Sequence[str]) -> None:
+        environment = self._session.environment
+        if not isinstance(environment, Deployment):
+            return
+        of_answers = [check for check in every_check if check not in (EXITS, LOGS)]
+        for doubt in await environment.list_doubts():
+            checks = every_check if doubt.reaches_nodes else of_answers
+            self._session.cluster.ledger.doubt_run(doubt.reason, checks)
 
     async def _close_client_processes(self) -> str | None:
         """Stop the client processes, if there are any. Return why their replies cannot be trusted, if that is so."""

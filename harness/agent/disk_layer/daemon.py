@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 import os
 import threading
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from itertools import accumulate
@@ -22,20 +22,19 @@ from .disk import VolatileDisk
 from .faults import Faults
 from .file import PAGE_SIZE, DamagedPage, File, FlippedBit, list_pages
 from .handlers import build_handlers
-from .inodes import format_path
+from .inodes import Directory, Inode, format_path
 from .labels import Labeller
 from .mount import abort_requests, mount
 from .node_ids import NodeIds
 from .operations import Operation
 from .page_cache import PageCache
 from .points import CrashPoints
-from .protocol import ROOT_ID
 from .sync import SyncHandler
 from .transfer import export_disk, list_entries, load_disk
 
 VERBS = (
     *("set_faults", "counts", "sync_all", "lose_power", "evict_dropped_pages", "corrupt", "repair", "stop"),
-    *("skip_points", "list_operations", "write_archive"),
+    *("skip_points", "list_operations", "write_archive", "admit_viewers", "has_outdated_files"),
 )
 _MS_PER_S = 1000
 
@@ -164,6 +163,19 @@ class Daemon:
         """Neither count, hold nor list operations while the harness changes the files, instead of the node."""
         with self._lock:
             self.points.is_skipping = self._disk.operations.is_paused = is_skipping
+            if is_skipping:  # the node is down, so these are a viewer's, and they may be deleted now
+                self._ids.outdated |= self._ids.opened
+
+    def admit_viewers(self) -> None:
+        """Prepare for other containers, which keep running during faults. Call this before the first fault."""
+        with self._lock:
+            self._ids.keeps_directories = True
+            self.points.has_viewers = True
+
+    def has_outdated_files(self) -> bool:
+        """Return whether a process has kept a file open across a fault, and so sees none of its later changes."""
+        with self._lock:
+            return bool(self._ids.outdated)
 
     def list_operations(self) -> dict[str, object]:
         """See `OperationLog.describe`."""
@@ -207,13 +219,28 @@ class Daemon:
         """Hold the lock for a change that the kernel does not know of, and then invalidate all that it has cached."""
         self._collect_mapped_pages()
         with self._lock:
-            names = list(self._disk.root.entries)
+            directories = self._ids.list_lasting_directories()
+            before = _list_names(directories)
             self._syncs.abandon_delayed()
             self._ids.begin_generation()
             yield
-        for name in names:
-            self._connection.invalidate_name(ROOT_ID, name)
-        self._connection.invalidate_attributes(ROOT_ID)
+            self._ids.forget_lost_directories()
+            lasting = set(directories.values())
+            after = _list_names(directories)
+        for (node_id, name), inode in before.items():
+            if inode not in lasting or after.get((node_id, name)) is not inode:
+                self._connection.invalidate_name(node_id, name)
+        for node_id in directories:
+            self._connection.invalidate_attributes(node_id)
+
+
+def _list_names(directories: Mapping[int, Directory]) -> dict[tuple[int, bytes], Inode]:
+    """Return the entries of the directories, by the directory's id and the name."""
+    return {
+        (node_id, name): inode
+        for node_id, directory in directories.items()
+        for name, inode in directory.entries.items()
+    }
 
 
 def corrupt(disk: VolatileDisk, random: Random, spared: Collection[File] = ()) -> tuple[bytes, int] | None:

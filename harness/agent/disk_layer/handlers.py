@@ -342,7 +342,7 @@ class FileHandlers:
     def release(self, request: Request) -> bytes:
         """Handle RELEASE, which comes after the last descriptor and mapping of an open file are gone."""
         [handle] = request.unpack(protocol.RELEASE_IN)
-        counters = [self._ids.opened]
+        counters = [self._ids.opened, self._ids.outdated]
         if handle == _MAPPABLE_HANDLE:
             counters.append(self._ids.mappable)
         for counts in counters:

@@ -28,6 +28,10 @@ class NodeIds:
         """How often each file is open for both reading and writing, as a shared mapping needs in order to write."""
         self.opened: Counter[int] = Counter()
         """How often each file is open at all."""
+        self.outdated: Counter[int] = Counter()
+        """How often each file is still open from before a fault."""
+        self.keeps_directories = False
+        """Whether the ids of directories outlast a generation. Other containers may have mounted them."""
 
     def __contains__(self, node_id: int) -> bool:
         return node_id in self._inodes
@@ -54,6 +58,8 @@ class NodeIds:
 
     def compute_id(self, inode: Inode) -> int:
         """Return the id of an inode other than the root."""
+        if self._is_kept(inode):
+            return inode.number
         return self._generation << _GENERATION_SHIFT | inode.number
 
     def introduce(self, inode: Inode) -> bytes:
@@ -74,9 +80,28 @@ class NodeIds:
                 self._disk.release(self._inodes.pop(node_id))
 
     def begin_generation(self) -> None:
-        """Invalidate all ids but the root's, so that no page cached before a fault is read or written after it."""
+        """Invalidate the ids, so that no page cached before a fault is read or written after it."""
         for node_id, lookups in list(self._lookups.items()):
-            self.forget(node_id, lookups)
+            if not self._is_kept(self._inodes[node_id]):
+                self.forget(node_id, lookups)
         self.mappable.clear()
+        self.outdated |= self.opened
         self.opened.clear()
         self._generation += 1
+
+    def list_lasting_directories(self) -> dict[int, Directory]:
+        """Return the directories whose ids stay valid in the next generation."""
+        kept = [node_id for node_id in self._lookups if self._is_kept(self._inodes[node_id])]
+        return {node_id: self.get_directory(node_id) for node_id in (ROOT_ID, *kept)}
+
+    def forget_lost_directories(self) -> None:
+        """Invalidate the ids of the kept directories that a fault has taken out of the tree."""
+        if not self.keeps_directories:
+            return
+        reachable = {inode for _, inode in self._disk.root.walk()}
+        for node_id, lookups in list(self._lookups.items()):
+            if self._inodes[node_id] not in reachable:
+                self.forget(node_id, lookups)
+
+    def _is_kept(self, inode: Inode) -> bool:
+        return self.keeps_directories and isinstance(inode, Directory)

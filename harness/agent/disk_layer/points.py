@@ -36,6 +36,7 @@ VERBS = (
     "note_kill",
     "count_points",
     "count_contexts",
+    "has_viewer_written",
 )
 
 MAX_HOLD_S = 7.0
@@ -96,6 +97,9 @@ class CrashPoints:
         self._hold: _Hold | None = None
         self._claimed: _Hold | None = None
         self.is_skipping = False
+        self.has_viewers = False
+        """Whether other containers mount the layer. Their calls are no points of the node."""
+        self._has_viewer_written = False
 
     @property
     def is_holding(self) -> bool:
@@ -172,6 +176,10 @@ class CrashPoints:
             is_probe = self._labeller.is_probe
             return {point: dict(counts) for point, counts in self._context_counts.items() if not is_probe(point)}
 
+    def has_viewer_written(self) -> bool:
+        """Return whether another container has changed the disk."""
+        return self._has_viewer_written
+
     def run_timers(self) -> None:
         """End each hold at its deadline, and answer the calls of killed threads, which could not exit otherwise."""
         with self._has_hold:
@@ -187,6 +195,9 @@ class CrashPoints:
         if opcode == Opcode.WRITE and request.unpack(protocol.WRITE_IN)[2] & protocol.WRITE_CACHE:
             return handler(request)  # the kernel writes back a mapping, and no thread of the node waits for that
         if opcode == Opcode.SETATTR and not request.unpack(protocol.SETATTR_IN)[0] & protocol.SET_SIZE:
+            return handler(request)
+        if self.has_viewers and request.pid == 0:  # it is outside the node's pid namespace
+            self._has_viewer_written = True
             return handler(request)
         if self._hold is not None:
             self._postpone(partial(self._handle, opcode, handler), request)

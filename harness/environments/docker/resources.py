@@ -40,7 +40,7 @@ VOLUME = "/var/lib/splitbrain"
 FUSE_DEVICE = "/dev/fuse"
 NO_FUSE = f"the machine of the Docker Engine has no {FUSE_DEVICE}: run `modprobe fuse` there"
 PERIOD_US = 100_000
-_SUBNET_IN_USE_ERRORS = ("overlaps", "already used on the host")
+_SUBNET_IN_USE_ERRORS = ("overlaps", "overlapping", "already used on the host")
 """How Docker and Podman say that a subnet is not free."""
 
 _SUBNET_ATTEMPTS = 8
@@ -106,21 +106,27 @@ def create_network(client: DockerClient, run: str, requested: IPv4Network | None
 
     Raises `UsageError` if `requested`, or else every candidate, is in use.
     """
-    from docker.errors import APIError
-    from docker.types import IPAMConfig, IPAMPool
-
     candidates = [requested] if requested else _candidate_subnets(client)
     for subnet in candidates:
-        ipam = IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet), gateway=str(subnet[1]))])
-        try:
-            client.networks.create(run, driver="bridge", internal=internal, labels=run_labels(run), ipam=ipam)
-        except APIError as error:
-            if not any(phrase in str(error) for phrase in _SUBNET_IN_USE_ERRORS):
-                raise
-        else:
+        if try_create_network(client, run, subnet, str(subnet[1]), internal):
             return subnet
     tried = ", ".join(map(str, candidates))
     raise UsageError(f"no free subnet for the nodes ({tried} overlap existing Docker networks): choose one, --subnet")
+
+
+def try_create_network(client: DockerClient, run: str, subnet: IPv4Network, gateway: str, internal: bool) -> bool:
+    """Create a network named after the run. Return False if the engine finds the subnet in use."""
+    from docker.errors import APIError
+    from docker.types import IPAMConfig, IPAMPool
+
+    ipam = IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet), gateway=gateway)])
+    try:
+        client.networks.create(run, driver="bridge", internal=internal, labels=run_labels(run), ipam=ipam)
+    except APIError as error:
+        if not any(phrase in str(error) for phrase in _SUBNET_IN_USE_ERRORS):
+            raise
+        return False
+    return True
 
 
 # -- containers
@@ -261,12 +267,19 @@ def _run_filter(run: str) -> dict[str, str]:
 
 def _candidate_subnets(client: DockerClient) -> list[IPv4Network]:
     """Return several candidates, since another harness may take the first."""
-    taken = _read_routed_networks()
-    for network in client.networks.list():
-        for pool in (network.attrs["IPAM"] or {}).get("Config") or []:
-            if ":" not in pool.get("Subnet", ":"):
-                taken.append(IPv4Network(pool["Subnet"]))
-    return list(islice(free_subnets(taken), _SUBNET_ATTEMPTS))
+    return list(islice(free_subnets(list_taken_subnets(client)), _SUBNET_ATTEMPTS))
+
+
+def list_taken_subnets(client: DockerClient) -> list[IPv4Network]:
+    """Return the subnets of this machine's routes, and of the engine's networks."""
+    of_engine = [subnet for network in client.networks.list() for subnet in list_subnets(network.attrs)]
+    return _read_routed_networks() + of_engine
+
+
+def list_subnets(network: Mapping[str, Any]) -> list[IPv4Network]:
+    """Return the IPv4 subnets of a network that the engine describes."""
+    pools = (network["IPAM"] or {}).get("Config") or []
+    return [IPv4Network(pool["Subnet"], strict=False) for pool in pools if ":" not in pool.get("Subnet", ":")]
 
 
 def free_subnets(taken: Iterable[IPv4Network]) -> Iterator[IPv4Network]:

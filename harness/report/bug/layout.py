@@ -12,6 +12,8 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.compose.network import choose_pool
+from splitbrain.harness.compose.system import ComposeSystem
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.docker.resources import VOLUME
 from splitbrain.harness.environments.local.network import HARNESS_ADDRESS, list_node_addresses
@@ -43,7 +45,7 @@ def choose_layout(test: Test, system: System, saved: SavedData, run: Path, direc
     recorded = saved.crashes[0].addresses if saved.crashes else {}
     addresses = _validate_addresses(recorded, test.nodes)
     if system.image or system.list_fixed_nodes():
-        subnet = _find_subnet(addresses)
+        subnet = _find_subnet(system, test.nodes, addresses)
         if subnet is None:
             subnet = _SPARE_SUBNET
             addresses = tuple(str(subnet[index]) for index, _ in enumerate(test.nodes, 2))
@@ -73,13 +75,19 @@ def _validate_addresses(recorded: Mapping[str, str], nodes: Sequence[str]) -> tu
     return tuple(map(str, addresses))
 
 
-def _find_subnet(addresses: Sequence[str]) -> IPv4Network | None:
+def _find_subnet(system: System, nodes: Sequence[str], addresses: Sequence[str]) -> IPv4Network | None:
     """Return the subnet of the nodes, unless a route to it could hide a public host from the reader's machine."""
     if not addresses:
         return None
-    subnet = IPv4Network(f"{addresses[0]}/24", strict=False)
-    has_all = all(IPv4Address(address) in subnet for address in addresses)
-    return subnet if has_all and subnet.is_private and not subnet.is_link_local else None
+    candidates = [IPv4Network(f"{addresses[0]}/24", strict=False)]
+    if isinstance(system, ComposeSystem) and system.project and (pool := choose_pool(system.project.model, nodes)):
+        candidates.insert(0, pool.subnet)
+    for subnet in candidates:
+        has_all = all(IPv4Address(address) in subnet for address in addresses)
+        has_gateway = str(subnet[1]) not in addresses  # the script gives this address to the machine
+        if has_all and has_gateway and subnet.is_private and not subnet.is_link_local:
+            return subnet
+    return None
 
 
 def _find_foreign_place(test: Test, system: System) -> str | None:
