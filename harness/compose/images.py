@@ -23,6 +23,7 @@ from splitbrain.harness.compose.program import ComposeFailure, Model
 from splitbrain.harness.compose.project import Project
 from splitbrain.harness.environments.docker.base_image import has_containerd_store, require_image
 from splitbrain.harness.environments.docker.engine import DockerEngine
+from splitbrain.harness.environments.docker.node_image import remove_unfinished
 from splitbrain.harness.environments.docker.resources import LABEL, remove_container
 from splitbrain.harness.environments.real.tasks import report_progress
 from splitbrain.harness.errors import UsageError
@@ -254,6 +255,7 @@ async def _build_once(
             # Without BuildKit, the container of the step that failed stays.
             if containers := re.findall(_BUILD_CONTAINER, failure.output):
                 await engine.call("remove the container of a build", partial(remove_container, name=containers[-1]))
+            await engine.call("remove the layers of a build", partial(remove_unfinished, output=failure.output))
             hint = f"`docker compose build {name}` shows the whole output"
             raise UsageError(f"{project}: the image of {name} cannot be built: {failure}; {hint}") from None
         built[tag] = await engine.call(f"look for the image {tag}", partial(_keep_image, tag=tag))
