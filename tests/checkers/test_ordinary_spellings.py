@@ -109,8 +109,8 @@ def test_the_steps_of_logs_may_be_in_capitals(exit_code, polled, code):
 @pytest.mark.parametrize("three", ["3", 3.0])
 def test_files_may_have_revisions_as_strings_or_floats(exit_code, three):
     put = ("put", ["1", "2"], three)
-    assert exit_code([put, ("watch", [0, 0], {"events": [[three, "1", "2"]]})], "--keyed", "no") == 0
-    assert exit_code([put, ("watch", [0, 0], {"events": [], "through": three})], "--keyed", "no") == 1
+    assert exit_code([put, ("watch", [0, 0], {"events": [[three, "1", "2"]]})]) == 0
+    assert exit_code([put, ("watch", [0, 0], {"events": [], "through": three})]) == 1
 
 
 @pytest.mark.parametrize("three", ["3", 3.0])

@@ -18,6 +18,7 @@ from splitbrain.checkers.formats.edn.parser import Pair
 from splitbrain.checkers.history.display import format_value
 from splitbrain.checkers.history.operation import NEMESIS, Event, HistoryError, Key, Process
 from splitbrain.checkers.history.steps import has_log_steps, normalize_action
+from splitbrain.checkers.models.properties import WATCH_POLLS
 
 Keyed = Literal["auto", "yes", "no"]
 SAMPLE_INVOCATIONS = 1000  # how many invocations decide whether values are keyed
@@ -34,7 +35,7 @@ class KeyEvidence(Enum):
     KEYED = auto()  # certainly a [key value]
     LIKELY_KEYED = auto()  # a [key value], unless a register holds values of different types
     UNEXPECTED_ARGUMENT = auto()  # a pair whose second element should be nil, but is not
-    KEY_OR_ARGUMENT = auto()  # [key], or a one-element argument
+    KEY_OR_ARGUMENT = auto()  # an argument unless others have keys: [key], or a watch's [slot after]
     INCONCLUSIVE = auto()
 
 
@@ -197,6 +198,8 @@ def _classify_invocation(event: Event) -> KeyEvidence:
         if _is_step(key) and _is_step(value):
             return KeyEvidence.UNKEYED
         return KeyEvidence.KEYED if isinstance(value, list) and all(map(_is_step, value)) else KeyEvidence.INCONCLUSIVE
+    if event.f in WATCH_POLLS and isinstance(value, int | float | str):
+        return KeyEvidence.KEY_OR_ARGUMENT
     if event.f in NO_ARGUMENT:
         return KeyEvidence.KEYED if value in (None, [None, None]) else KeyEvidence.UNEXPECTED_ARGUMENT
     return KeyEvidence.INCONCLUSIVE
