@@ -332,7 +332,8 @@ def test_fixed_addresses_work_in_mounted_files(tmp_path, way):
     node = server(". /etc/kv/a.sh; getent hosts a.cluster", mounts.get(way, ()), networks=networks, configs=configs)
     network = {"name": "cluster", "ipam": {"config": [{"subnet": "172.29.77.0/24"}]}}
     write(tmp_path, {"a": node}, networks={"net": network}, configs={"a": {"file": "conf/a.sh"}})
-    assert (judge(tmp_path, *CALM)["verdict"], (tmp_path / "conf/a.sh").read_text()) == ("valid", text)
+    results = judge(tmp_path, *CALM, "--subnet", f"10.{secrets.choice(range(220, 250))}.{secrets.randbelow(256)}.0/24")
+    assert (results["verdict"], (tmp_path / "conf/a.sh").read_text()) == ("valid", text)
 
 
 @pytest.mark.rotated
