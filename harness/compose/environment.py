@@ -9,7 +9,6 @@ from __future__ import annotations
 import dataclasses
 import posixpath
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -21,7 +20,7 @@ from splitbrain.harness.agent.layers import CLOCK, DISK
 from splitbrain.harness.agent.measurements import NO_ROLE, PortUse
 from splitbrain.harness.compose import calls, network, program
 from splitbrain.harness.compose.clients import ServiceClients
-from splitbrain.harness.compose.data import FILLED, NodeData
+from splitbrain.harness.compose.data import NodeData
 from splitbrain.harness.compose.expansion import expand_replicas, name_replicas
 from splitbrain.harness.compose.files import list_mounted, read_texts
 from splitbrain.harness.compose.helpers import HelperDependencies
@@ -40,8 +39,8 @@ from splitbrain.harness.compose.startup import (
 )
 from splitbrain.harness.compose.subnet import FileSubnet
 from splitbrain.harness.compose.system import ComposeSystem, list_jobs
+from splitbrain.harness.compose.view_monitor import ViewMonitor
 from splitbrain.harness.compose.viewers import Viewers
-from splitbrain.harness.compose.views import View
 from splitbrain.harness.environments.base import (
     Capability,
     Dependency,
@@ -305,8 +304,10 @@ class ComposeEnvironment(PodEnvironment, Deployment):
 
         self._data = NodeData(self._engine, self._run_name, storage, agents)
         await self._require_faults()  # this decides whether the viewers need launchers
-        self._viewers = Viewers(
-            storage, self._order_filling_jobs_first(storage), DISK in self._layers.wanted, self.warnings
+        filling_jobs = self._order_filling_jobs_first(storage)
+        self._viewers = Viewers(storage, filling_jobs, DISK in self._layers.wanted, self.warnings)
+        self._view_monitor = ViewMonitor(
+            self._viewers, storage, self._dependencies, self._call_agent, self._run_beside, self._inspect_services
         )
         await self._data.create()
         copies = f"{resources.VOLUME}/{calls.COPIES}"
@@ -436,7 +437,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         helpers = [name for name in due if name not in self.nodes]
         viewed = {node for name in due for node in self._viewers.list_viewed(name)}
         await gather_all(map(self._cover_data, {*nodes, *(viewed - self._covered)}))
-        await self._create_viewed_directories(due)
+        await self._view_monitor.create_directories(due)
         self._started.update(due)
         starts = [self._start_first_time(node) for node in nodes]
         if helpers:
@@ -459,18 +460,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             await self._call_agent(node, "install_views", views=views)
         self._covered.add(node)
 
-    async def _create_viewed_directories(self, viewers: Collection[str]) -> None:
-        """Create the subdirectories that these services mount. The engine would let only root write to them."""
-        for view in self._viewers.live:
-            if view.viewer in viewers and view.inside != Path():
-                await self._run_on_view(view, 'umask 0 && mkdir -p "$0"')
-
-    async def _run_on_view(self, view: View, script: str) -> str:
-        """Return the output of a shell script beside the node. Its `$0` is the path that the view should show."""
-        assert self._storage is not None
-        path = f"{self._locations[view.node].data}/{view.locate(self._storage)}"
-        run = partial(calls.run_in_container, command=["sh", "-c", script, path])
-        return await self._call_container(f"reach the data of {view.node}", self._agent_container(view.node), run)
+    async def _run_beside(self, node: Node, command: Sequence[str]) -> str:
+        run = partial(calls.run_in_container, command=command)
+        return await self._call_container(f"reach the data of {node}", self._agent_container(node), run)
 
     async def _start_first_time(self, node: Node) -> None:
         await self._run_setup_commands(node)
@@ -488,18 +480,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
             self._count(node, NO_ROLE, starts=1)
         else:
             await super().start(node)
-        if await self._ask_about_viewers(node, "has_outdated_files"):  # from now on, those miss the node's writes
-            self._viewers.note_outdated_files(node, await self._list_running())
-
-    async def _ask_about_viewers(self, node: Node, question: str) -> bool:
-        """Return the answer of the node's disk layer; False if no other service mounts one."""
-        if not self._viewers.describe_for_agent(node):
-            return False
-        return bool(await self._call_agent(node, "call_layer", layer=DISK, method=question, arguments={}))
-
-    async def _list_running(self) -> list[str]:
-        states = await self._inspect_services()
-        return [name for name, state in states.items() if state.exit_code is None]
+        await self._view_monitor.note_start(node)
 
     async def restart_exited(self, nodes: Collection[Node], restart: StartNode, is_startup: bool = False) -> bool:
         """Apply the nodes' restart policies, with delays that grow as the engine's do."""
@@ -675,7 +656,7 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         async with self._layers.maintenance(node):
             count = msgspec.convert(await self._access_data(node, "clear", kept=volumes), int)
             await self._data.restore(node)
-        self._viewers.note_wipe(node, await self._list_running())
+        await self._view_monitor.note_wipe(node)
         return count
 
     async def describe_stray_data(self) -> str | None:
@@ -696,37 +677,9 @@ class ComposeEnvironment(PodEnvironment, Deployment):
         doubts = []
         if self._address_doubt is not None:
             doubts.append(Doubt(self._address_doubt, reaches_nodes=True))
-        if not self._started.issuperset(self.nodes):
-            return doubts
-        for node in self.nodes:
-            with suppress(EnvironmentFailure):  # a layer that has failed puts the whole run in doubt
-                if await self._ask_about_viewers(node, "has_viewer_written"):
-                    self._viewers.note_writes(node, self._started - self._exited_helpers)
-        for view, problem in self._viewers.stale.items():
-            try:
-                doubt = await self._assess_stale_view(view, problem)
-            except EnvironmentFailure:  # then nothing shows that it was harmless
-                doubt = Doubt(problem, reaches_nodes=True)
-            if doubt is not None:
-                doubts.append(doubt)
+        if self._started.issuperset(self.nodes):
+            doubts += await self._view_monitor.list_doubts(lasting=self._started - self._exited_helpers)
         return doubts
-
-    async def _assess_stale_view(self, view: View, problem: str) -> Doubt | None:
-        """Return a doubt if what the viewer saw may have reached a client. What a mere auditor sees does not."""
-        if view.is_file and not await self._run_on_view(view, f'[ ! -e "$0" ] || find "$0" -newer {FILLED}'):
-            return None  # the node has not written it, so it is rather a certificate or a setting
-        dependencies = await gather_all(map(self.list_dependencies, self.nodes))
-        needed = {dependency.helper for of_node in dependencies for dependency in of_node}
-        if view.viewer in (*self.nodes, *needed):
-            return Doubt(problem, reaches_nodes=True)
-
-        if view.viewer == self._client_service or self._viewers.can_pass_on_files(view.viewer):
-            may_reach_clients = True
-        elif view.viewer in await self._list_running():
-            may_reach_clients = bool(await self._list_neighbours(view.viewer))
-        else:  # its network is gone, and with it the record of who has talked to it
-            may_reach_clients = view.viewer not in self._exited_helpers
-        return Doubt(problem, reaches_nodes=False) if may_reach_clients else None
 
     async def find_obstacles(self) -> Mapping[str, str]:
         obstacles = dict(await super().find_obstacles())

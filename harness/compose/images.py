@@ -157,9 +157,8 @@ class _BuildPlan:
                 self._warn_of_unread(name, "it is not on this machine")
             return
 
-        text = file.read_bytes().decode(
-            errors="surrogateescape"
-        )  # this keeps every byte, whatever the real encoding is
+        # This keeps every byte, whatever the real encoding is.
+        text = file.read_bytes().decode(errors="surrogateescape")
         rebased = self._rebase_text(name, text, dependents)
         if rebased != text:
             copy = self._scratch / f"{name}.Dockerfile"
