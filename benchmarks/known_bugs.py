@@ -203,7 +203,7 @@ BUGS = {
         Bug(6, "writes are lost (ZOOKEEPER-4643)", is_epoch_loss),
         Bug(7, "no start with an empty log (ZOOKEEPER-2332)", log=r"on disk\s+\S+EOFException.{,500}FileHeader\."),
         Bug(8, "no start with an old epoch (ZOOKEEPER-2354)", log=r"current epoch, \w+, is older than the last zxid"),
-        Bug(9, "SIGBUS after a torn first write", log=r"signal SIGBUS.{,3000}bbolt\.Open"),
+        Bug(9, "SIGBUS after a torn first write", log=r"signal SIGBUS.{,3000}bbolt\."),
         Bug(10, "no service with a log without members", log=r"at commit index 0\n(?!.*ready to serve).*publish error"),
         Bug(11, "a restart loses acknowledged entries", is_journal_loss),
         Bug(12, "uncommitted entries are applied", is_uncommitted_answer),

@@ -3,7 +3,6 @@
 docs/bugs-found.md has the command that makes the revision of etcd 3.4.23 go back.
 """
 
-import time
 from contextlib import closing
 from http.client import HTTPException
 
@@ -14,12 +13,12 @@ from splitbrain.systems import Etcd, EtcdClient
 class CompactAndKill(Fault):
     def start(self, node, nodes):
         try:
-            with closing(EtcdClient(node, timeout_s=1)) as client:
+            with closing(EtcdClient(node, timeout_s=10)) as client:
                 revision = client.post("maintenance/status", dict)["header"]["revision"]
-                client.post("kv/compaction", dict, revision=revision)
+                client.post("kv/compaction", dict, revision=revision, physical=True)
         except (OSError, HTTPException) as error:
             raise SkipFault(error) from error
-        time.sleep(0.2)  # with batches=tiny, it has now removed its keys, but not yet recorded that it is done
+        # With batches=tiny, it has now removed its keys, but not yet recorded that it is done.
         return node.kill()
 
 

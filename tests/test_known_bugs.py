@@ -20,6 +20,7 @@ NO_MEMBERS = "restarting member 8e in cluster cd at commit index 0\npublish erro
         ("etcd-3.4.16", "linearizable", "lost write", ("disk", 21), "", [1]),
         ("etcd-3.4.16", "linearizable", "lost write", ("disk", 30), "", []),
         ("etcd-3.4.23", "recovery", "no answer", ("kill", 0), NO_MEMBERS, [10]),
+        ("etcd-3.4.23", "exits", "a node crashed", ("disk", 0), "[signal SIGBUS]\nbbolt.(*Cursor).search", [9]),
         ("etcd-3.4.23", "recovery", "no answer", ("kill", 0), NO_MEMBERS + "ready to serve", []),
         ("etcd-watch", "linearizable", "lost delete event", ("kill", 0), "compact 7", []),  # no delete has revision 7
         ("etcd-watch", "linearizable", "repeated event", ("kill", 0), "finished applying incoming snapshot", [20]),
