@@ -15,7 +15,8 @@ from pathlib import Path
 from subprocess import PIPE
 
 from splitbrain.harness.agent import layer_rpc
-from splitbrain.harness.agent.launcher.daemon import CONTROL_SOCKET, EXECUTABLE
+from splitbrain.harness.agent.launcher.daemon import CONTROL_SOCKET
+from splitbrain.harness.agent.launcher.handshake import EXECUTABLE
 
 TIMEOUT_S = 120
 POLL_S = 0.01

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib.util
+import json
 import os
 import re
 import shlex
@@ -208,6 +209,18 @@ def test_what_is_quick_can_be_done_as_it_is_written(document, tmp_path):
         done = run_forked(*line.words[1:], cwd=tmp_path, timeout=120)
         assert done.returncode in (0, 1, 2), f"{line}\n{done.stderr}"
         assert done.stdout
+
+
+SIMULATED_BUGS = [line for line in LINES if line.document.name == "bugs-found.md" and "sim" in line.words]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the page's seeds are for the Python of Debian 12")
+@pytest.mark.parametrize("line", SIMULATED_BUGS, ids=str)
+def test_the_seed_of_a_known_bug_still_shows_it(line, tmp_path):
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    done = run_forked(*line.words[1:], "--json", cwd=tmp_path, timeout=300)
+    assert json.loads(done.stdout)["checks"]["linearizable"]["verdict"] == "invalid"
 
 
 _TESTED_FROM_A_WHEEL = re.compile(r"splitbrain (campaign|gate|replay|shrink) ")
