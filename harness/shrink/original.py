@@ -18,7 +18,7 @@ from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.nemesis.fault import AT, NODES, ON, find_target
-from splitbrain.harness.nemesis.targets import SOURCE
+from splitbrain.harness.nemesis.targets import LEADER, SOURCE
 from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.replay.plan import build_replay_test
 from splitbrain.harness.replay.trust import with_code
@@ -26,6 +26,7 @@ from splitbrain.harness.run.environment import list_simulated_kinds, require_pos
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.shrink import variants
 from splitbrain.harness.shrink.attempt import Target, violation_ns
+from splitbrain.harness.shrink.real_nodes.recording import read_recording
 from splitbrain.harness.shrink.summary import Size
 from splitbrain.harness.stored_runs.artefact import Artefact, read_artefact
 from splitbrain.harness.stored_runs.run import SavedResults, read_results
@@ -123,7 +124,9 @@ def to_original(failure: RecordedFailure, system: str | None = None, workload: s
     at_ns = violation_ns(failure.run, target) if failure.run else None
     size = failure.size
     if recorded.environment != SimEnvironment.name or recorded.has_rounds:
-        windows = variants.clear_targets(_adapt_faults(test, artefact.schedule))
+        leaders = read_recording(recorded, artefact.schedule, failure.run).leaders if recorded.has_rounds else {}
+        schedule = tuple(_follow_leader(window, leaders.get(window.begin_ns)) for window in artefact.schedule)
+        windows = variants.clear_targets(_adapt_faults(test, schedule))
         return Original(target, size, variants.with_faults(test, windows), at_ns, (), failure.is_unrepeatable)
     prefix = []
     if at_ns is not None and not test.operations and (end_ns := at_ns + 500 * variants.MS) < variants.limit_ns(test):
@@ -152,6 +155,16 @@ def _to_simulated_test(artefact: Artefact) -> Test:
     }
     test = test.with_timeouts(read_timeouts(test.system_class, test.timeout_options))
     return replace(test, nodes=node_names(len(test.nodes)), writers=MIN_WRITERS, **defaults)
+
+
+def _follow_leader(window: FaultWindow, leader: str | None) -> FaultWindow:
+    """Aim the fault at the leader if a scenario named that node. With another seed, another node leads."""
+    fault = fault_type(window.fault)
+    aim = fault.aim() or ""
+    has_named_leader = window.asked.get(NODES) in ([leader], (leader,))
+    if has_named_leader and find_target(fault, window.asked) == "one" and LEADER in fault.choices.get(aim, ()):
+        return replace(window, asked={**window.asked, aim: LEADER})
+    return window
 
 
 def _adapt_faults(test: Test, schedule: Schedule) -> list[FaultWindow]:

@@ -228,3 +228,12 @@ def test_the_example_in_the_manual_passes():
     names = {}
     exec(manual.split("```python\n")[1].split("```")[0], names)
     assert names["run"].verdict == "valid"
+
+
+@pytest.mark.integration
+def test_the_faults_that_a_scenario_aimed_at_the_leader_stay_aimed_at_it(tmp_path):
+    steps = ["start pause on follower1", "wait 100ms", "stop pause", "start partition on leader", "wait 1s"]
+    run = run_case(define_case(seed=1, nodes=3, mutant="Q1", rate=20, time_limit=1, scenario=steps), tmp_path)
+    pause, partition = to_original(read_failure(run.directory)).test.schedule[:2]
+    assert pause.asked["target"] == "one"
+    assert partition.asked == {"shape": "leader"}
