@@ -60,7 +60,7 @@ class NodeData:
             await self._copy(first_node, copy)
 
     async def fill(self, node: Node, container: str) -> None:
-        """Before the node's first start, complete its data, and save a copy for `restore`, anew with each call."""
+        """Before the node's first start, complete its data, and save a copy for `restore`. Each call replaces that."""
         if node not in self._filled:
             await self._copy_origins(node)
             await self._hand_over_empty_directories(node, container)

@@ -154,7 +154,7 @@ def _list_needed(services: Mapping[str, Model], names: Iterable[str]) -> set[str
     needed: set[str] = set()
     pending = list(names)
     while pending:
-        found = set(services[pending.pop()].get("depends_on", ())) - needed
-        needed |= found
-        pending += found
+        added = set(services[pending.pop()].get("depends_on", ())) - needed
+        needed |= added
+        pending += added
     return needed

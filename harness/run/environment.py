@@ -167,7 +167,7 @@ def _require_environment(test: Test) -> None:
 
 
 def _require_complete_section(test: Test) -> None:
-    """Raise `UsageError` if a Compose file lacks what only the survey of `splitbrain try` can do without."""
+    """Raise `UsageError` if a Compose file lacks a key that a run needs, and `splitbrain try` does not."""
     if test.fixed_nodes and not declares(test.system_class, "port"):
         raise UsageError(f"{test.system}: x-splitbrain has no `port`; `splitbrain try` prints the complete section")
     if test.fixed_nodes and test.client_command is None and not declares(test.system_class, "client"):

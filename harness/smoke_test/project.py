@@ -105,7 +105,7 @@ class Survey:
             hint = f"if it needs more than {limit_s:g} s, raise {describe_setting('startup_timeout')}"
             raise StepFailed(f"{problem}; {hint}")
         self._add_startup_timeout(changed_s)
-        return f"{len(environment.nodes)} nodes are running, and nothing changed after {changed_s:.1f} s"
+        return f"{len(environment.nodes)} nodes are running; the project took {changed_s:.1f} s to start"
 
     def _add_startup_timeout(self, start_s: float) -> None:
         """Keep a longer timeout from the command line, and raise one that was barely enough."""
@@ -244,7 +244,7 @@ class Survey:
             raise StepFailed(advice.sentence)
         if not advice.data:
             raise NotApplicable(advice.sentence)
-        return f"disk faults need {_join(advice.data)} in `data`"
+        return f"nodes keep data in {_join(advice.data)}"
 
 
 def _describe(ports: Ports) -> str:
