@@ -99,7 +99,7 @@ def _list_alike_rules(wanted: Signature, recorded: Sequence[Signature]) -> tuple
 class Original(msgspec.Struct, frozen=True):
     """The failing run to shrink. `test` has an explicit schedule. `at_ns` is the time of the violation, if known.
 
-    `repeats` are tests that should reproduce the run exactly, cheapest first. It is empty if the run had real nodes.
+    `repeats` are tests that are likely to repeat the run, cheapest first. It is empty if the run had real nodes.
     """
 
     target: Target
@@ -126,8 +126,13 @@ def to_original(failure: RecordedFailure, system: str | None = None, workload: s
     if recorded.environment != SimEnvironment.name or recorded.has_rounds:
         leaders = read_recording(recorded, artefact.schedule, failure.run).leaders if recorded.has_rounds else {}
         schedule = tuple(_follow_leader(window, leaders.get(window.begin_ns)) for window in artefact.schedule)
-        windows = variants.clear_targets(_adapt_faults(test, schedule))
-        return Original(target, size, variants.with_faults(test, windows), at_ns, (), failure.is_unrepeatable)
+        windows = _adapt_faults(test, schedule)
+        repeats: tuple[Test, ...] = ()
+        if recorded.environment == SimEnvironment.name and not test.simulates_programs:
+            # With the same seed and targets, a schedule often repeats what the steps of the rounds did.
+            repeats = (variants.with_faults(test, windows),)
+        retargeted = variants.with_faults(test, variants.clear_targets(windows))
+        return Original(target, size, retargeted, at_ns, repeats, failure.is_unrepeatable)
     prefix = []
     if at_ns is not None and not test.operations and (end_ns := at_ns + 500 * variants.MS) < variants.limit_ns(test):
         prefix = [
