@@ -1,39 +1,87 @@
-"""The revisions of the harness's behaviour. A test stores one, because its seed must keep giving the same simulation.
+"""The revisions of the harness's behaviour. A test stores its revision, because its seed must keep giving the same run.
 
-Each revision includes the ones before it.
+Only this module knows what a number means. Other code asks for a behaviour, as in `test.behaviour.retires_keys`.
+Every revision is permanent, so add as few as possible.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.safety.escape import short
 
+
+class Behaviour(Struct, frozen=True, kw_only=True):
+    """The choices of the harness that change the history of a seed. The defaults are those of the first revision."""
+
+    waits_for_update: bool = False
+    """Whether an episode of `explore` begins after an update, and its steps wait as long as the nodes need."""
+    members_linger: bool = False
+    """Whether a member that a fault removes may be left running."""
+    audit: Literal["never", "at the end", "each round"] = "never"
+    """When recovery includes an audit. An audit at the end only extends a history, so a seed keeps its bugs."""
+    retires_keys: bool = False
+    """Whether a built-in workload stops updating the keys that a fault may have harmed (`workloads.retirement`)."""
+    patient_final_reads: bool = False
+    """Whether the final reads of a built-in workload run at full speed, and continue while they make progress."""
+    varies_data: bool = False
+    """Whether workloads delete data, and vary the size of values."""
+    preloads: bool = False
+    """Whether a test can write many keys before its first fault."""
+    has_actions: bool = False
+    """Whether `all` and `explore` include operators' actions, such as a compaction."""
+    prolongs_nested: bool = False
+    """Whether the profile `nested` exceeds the default time limit on real nodes, to play enough episodes."""
+    notices_exits: bool = False
+    """Whether a step of a round stops waiting for a node that has exited."""
+    shortens_convergence: bool = False
+    """Whether only the last examination of a run waits in full for eventual consistency."""
+
+
+_FIRST = Behaviour()
+_SECOND = replace(_FIRST, waits_for_update=True, members_linger=True)
+_THIRD = replace(_SECOND, audit="at the end")
+_FOURTH = replace(_THIRD, audit="each round", retires_keys=True, patient_final_reads=True)
+_FIFTH = replace(
+    _FOURTH,
+    varies_data=True,
+    preloads=True,
+    has_actions=True,
+    prolongs_nested=True,
+    notices_exits=True,
+    shortens_convergence=True,
+)
+
+BEHAVIOURS: Mapping[int, Behaviour] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH}
+
+FIRST: Final = min(BEHAVIOURS)
+LATEST: Final = max(BEHAVIOURS)
+
 Revision = Literal[2, 3, 4, 5]
-"""The revisions that a test can store. One without a revision has the first."""
+"""The revisions that a test can store. A test without a revision has the first."""
 
-FIRST: Final = 1
 
-EPISODES: Final = 2
-"""Episodes begin after an update and may hold a node for long, and removed members may linger."""
-
-CLOSING_AUDIT: Final = 3
-"""The run ends with an audit (`run.audit`). That only extends the history of a seed, which so keeps its bugs."""
-
-RETIRED_KEYS: Final = 4
-"""Keys are retired around faults (`workloads.retirement`), and every final phase has an audit."""
-
-REALISTIC_DATA: Final = 5
-"""Workloads delete data and vary its size, and `explore` preloads keys and has operators' actions."""
-
-LATEST: Final = REALISTIC_DATA
+def find_first_revision(has_behaviour: Callable[[Behaviour], object]) -> int:
+    """Return the first revision with some behaviour."""
+    return next(number for number, behaviour in BEHAVIOURS.items() if has_behaviour(behaviour))
 
 
 def parse_revision(stated: object) -> int | None:
     """Return the revision that the user has stated, if any. Raises `UsageError` if this release does not have it."""
     if stated is None:
         return None
-    if type(stated) is not int or not FIRST <= stated <= LATEST:  # `True` is no revision
+    if type(stated) is not int or stated not in BEHAVIOURS:  # `True` is no revision
         raise UsageError(f"--revision {short(repr(stated))}: must be an integer from {FIRST} to {LATEST}")
     return stated
+
+
+# Until their last users ask for behaviours.
+EPISODES: Final = 2
+CLOSING_AUDIT: Final = 3
+RETIRED_KEYS: Final = 4
+REALISTIC_DATA: Final = 5

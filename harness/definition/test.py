@@ -20,7 +20,7 @@ from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, OPTIONS, OptionalSettings, Settings, declare
 from splitbrain.harness.definition.presets import Variation
-from splitbrain.harness.definition.revisions import FIRST, REALISTIC_DATA, Revision
+from splitbrain.harness.definition.revisions import BEHAVIOURS, FIRST, REALISTIC_DATA, Behaviour, Revision
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
@@ -282,6 +282,11 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     def revision_number(self) -> int:
         """The revision as a user states it."""
         return FIRST if self.behaviour_revision is UNSET else self.behaviour_revision
+
+    @property
+    def behaviour(self) -> Behaviour:
+        """What the harness does in the test's revision."""
+        return BEHAVIOURS[self.revision_number]
 
     def with_revision(self, number: int) -> Test:
         """Return the test with that revision. The first is not stored, so that earlier releases can replay it.
