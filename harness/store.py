@@ -37,10 +37,10 @@ INTERRUPTED = "interrupted"
 """The name of an empty marker file that a run leaves if a signal interrupted it. SIGKILL leaves none."""
 
 CHECK_STATE = "check.state"
-"""Whether a campaign's run has found a violation, in case it cannot save its results; see `run.violation_marker`."""
+"""Whether a campaign's run has found a violation, in case it cannot save its results (`run.files.violation_marker`)."""
 
 NODE_FILES = "node-files.json"
-"""The list of the files that real nodes left in their directories; see `run.node_files`."""
+"""The list of the files that real nodes left in their directories; see `run.files.nodes`."""
 
 STATUS_LOG = "status.jsonl"
 """How each real node was doing over time; see `run.monitors`."""

@@ -291,7 +291,7 @@ def test_shrinking_knows_nothing_of_the_command_line():
 
 @pytest.mark.parametrize(
     "name",
-    ["phases", "session", "lifecycle", "actors", "main_phase", "final_phase", "round_loop", "scenario", "driver"],
+    ["phases", "session", "lifecycle", "actors", "final_phase", "operations/driver", "rounds/timed", "rounds/scripted"],
 )
 def test_a_run_follows_the_policy_instead_of_asking_whether_it_is_simulated(name):
     attributes = {node.attr for node in nodes_of(ROOT / f"harness/run/{name}.py") if isinstance(node, ast.Attribute)}

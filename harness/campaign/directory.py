@@ -34,7 +34,7 @@ from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import MAX_RUNS, NONE, Plan
 from splitbrain.harness.definition.options import OPTIONS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.run import violation_marker
+from splitbrain.harness.run.files import violation_marker
 from splitbrain.harness.safety import untrusted
 from splitbrain.harness.safety.escape import shell, short
 from splitbrain.harness.safety.untrusted import BadRecord, Integer, Timestamp

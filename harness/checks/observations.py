@@ -68,7 +68,7 @@ class RunObservations(msgspec.Struct):
     - `successes`: where each kind of operation has succeeded; None without audits.
     - `probe_spans`: the indexes of the events of probes and of the preload.
     - `without_final_reads`: the replicas that had to show that they have converged, but stopped answering.
-    - `untoured_keys`, `untoured_nodes`: the keys for which `run.tour` had no time, and the nodes that it had to skip.
+    - `untoured_keys`, `untoured_nodes`: the keys for which there was no time, and the nodes that were skipped.
     - `audit`: what the last final phase looked at. `lag` and `replica_difference` are what it saw of the replicas.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `unused`: the faults that act on something that the nodes have never used, with the evidence of that.

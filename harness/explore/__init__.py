@@ -6,6 +6,6 @@
     contexts    the different calls that share a crash point
     memory      the points that earlier runs have tried
 
-`harness.definition.profiles` says what a seed concentrates on, and `harness.run.exploration` supplies the episodes to a
+`harness.definition.profiles` says what a seed concentrates on, and `run.rounds.exploration` supplies the episodes to a
 run, round by round.
 """

@@ -156,7 +156,7 @@ class FailedPoint(Struct, frozen=True):
 
     A run with stress settings or many keys may reach points that others cannot. `passes` counts the retries that have
     not failed. A failure that was stored without a `context` is retried in any. `rules` are those that the run broke
-    (`run.blame`); earlier releases did not store them.
+    (`run.rounds.retries`); earlier releases did not store them.
     """
 
     profile: str

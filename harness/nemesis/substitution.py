@@ -1,8 +1,8 @@
 """What a run does when the recorded context of a crash point no longer comes.
 
 The fix of a bug often keeps the point and changes the call before it. But so does a change that only moves the bug.
-The fault is therefore injected in each context that came instead: by more rounds (`run.substitutes`), or by repeating
-the fault of a schedule (`nemesis.triggers`).
+The fault is therefore injected in each context that came instead: by more rounds (`run.rounds.substitutes`), or by
+repeating the fault of a schedule (`nemesis.triggers`).
 """
 
 from __future__ import annotations

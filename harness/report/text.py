@@ -28,7 +28,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
-from splitbrain.harness.run.rounds import measure_rounds
+from splitbrain.harness.run.rounds.scripts import measure_rounds
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.untrusted import BadRecord, require_file
 from splitbrain.harness.store import PAGE

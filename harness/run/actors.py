@@ -24,9 +24,9 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run import monitors
-from splitbrain.harness.run.driver import Driver, Handler, Preparable, Worker
 from splitbrain.harness.run.faults import select_session_faults
-from splitbrain.harness.run.rounds import RoundSource, watch_updates
+from splitbrain.harness.run.operations.driver import Driver, Handler, Preparable, Worker
+from splitbrain.harness.run.rounds.scripts import RoundSource, watch_updates
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.faults import list_custom_faults

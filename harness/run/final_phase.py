@@ -1,6 +1,6 @@
 """What follows the main phase of a run or of a round: end the faults, and observe whether the cluster recovers.
 
-`run.final_reads` has the operations with which clients find that out.
+`run.recovery.attempts` has the operations with which clients find that out.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.actors import Actors
-from splitbrain.harness.run.exit_watch import start_after_expected_exits, start_after_other_crashes
-from splitbrain.harness.run.final_reads import FinalReads
+from splitbrain.harness.run.recovery.attempts import FinalReads
+from splitbrain.harness.run.recovery.exits import start_after_expected_exits, start_after_other_crashes
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.base import Problem
 

@@ -19,10 +19,10 @@ from splitbrain.harness.nemesis.faults.custom import stop_abandoned_faults
 from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.process import require_known_role
 from splitbrain.harness.run import monitors
-from splitbrain.harness.run.crash_evidence import keep_crashes
-from splitbrain.harness.run.data import list_data_warnings
-from splitbrain.harness.run.driver import Worker
-from splitbrain.harness.run.first_start import FirstStartCrash
+from splitbrain.harness.run.files.crashes import keep_crashes
+from splitbrain.harness.run.operations.data import list_data_warnings
+from splitbrain.harness.run.operations.driver import Worker
+from splitbrain.harness.run.rounds.first_start import FirstStartCrash
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.program import find_programs
 from splitbrain.harness.systems.run_state import finish_clients

@@ -5,7 +5,7 @@
     preload         write many keys, if the test asks for that
     main phase      run the workload and the nemesis until the time limit
     lasting faults  if some faults are to stay active, see whether the cluster serves every key despite them
-    heal and read   end all faults, wait until the cluster is healthy, read every key, and audit it (`run.audit`)
+    heal and read   end all faults, wait until the cluster is healthy, read every key, and audit it (`run.recovery`)
     closing faults  if the test has restarts, restart once more and read again
     last reads      read all preloaded keys, and wait in full for eventual consistency
     late exits      read again if a node that was restarted exits soon afterwards
@@ -21,13 +21,13 @@ from __future__ import annotations
 from contextlib import closing
 
 from splitbrain.harness.run.actors import create_actors
-from splitbrain.harness.run.audit import survey
 from splitbrain.harness.run.final_phase import FinalPhase
-from splitbrain.harness.run.first_start import prepare_first_start
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, collect_observations, form_cluster, start_nodes
-from splitbrain.harness.run.main_phase import run_main_phase
 from splitbrain.harness.run.preload import preload_keys
-from splitbrain.harness.run.round_loop import try_rounds
+from splitbrain.harness.run.recovery.audit import survey
+from splitbrain.harness.run.rounds.first_start import prepare_first_start
+from splitbrain.harness.run.rounds.scripted import try_rounds
+from splitbrain.harness.run.rounds.timed import run_main_phase
 from splitbrain.harness.run.session import Session
 
 

@@ -1,7 +1,7 @@
 """Write many keys before the first fault, so that pages split, logs are compacted and snapshots come in pieces.
 
 Each key gets one update, which is part of the history. The workload's own check thus judges all later reads: those of a
-sample after each round (`run.preloaded_keys`), and those of every key in the last final phase.
+sample after each round (`run.operations.sample`), and those of every key in the last final phase.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.definition.test import MAX_DRAWN_KEYS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.run.actors import Actors
-from splitbrain.harness.run.exit_watch import start_after_expected_exits
-from splitbrain.harness.run.node_clients import NodeClients
-from splitbrain.harness.run.preloaded_keys import PreloadedKeys
+from splitbrain.harness.run.operations.clients import NodeClients
+from splitbrain.harness.run.operations.sample import PreloadedKeys
+from splitbrain.harness.run.recovery.exits import start_after_expected_exits
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import save_keeping_time

@@ -27,11 +27,11 @@ from splitbrain.harness.nemesis.scenario import (
     WaitForUpdate,
     awaits_first_update,
 )
-from splitbrain.harness.run.data import create_workload
-from splitbrain.harness.run.fail_fast import ViolationWatch
-from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.preloaded_keys import PreloadedKeys
-from splitbrain.harness.run.rounds import RoundSource
+from splitbrain.harness.run.files.history import HistoryFile
+from splitbrain.harness.run.operations.data import create_workload
+from splitbrain.harness.run.operations.fail_fast import ViolationWatch
+from splitbrain.harness.run.operations.sample import PreloadedKeys
+from splitbrain.harness.run.rounds.scripts import RoundSource
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import list_checks
@@ -91,7 +91,7 @@ class Session:
         """Whether the final phase reads all keys, and gives eventual consistency its whole time."""
         self.preloaded: PreloadedKeys | None = None
         self.toured_keys: set[int] = set()
-        """The preloaded keys that have had their `run.tour`. A second one would repeat its values."""
+        """The preloaded keys that have had their `run.recovery.updates`. A second one would repeat its values."""
         self._first_key = 0
 
     def _create_observations(self) -> RunObservations:
@@ -194,7 +194,7 @@ class Session:
 
     @property
     def shortens_convergence(self) -> bool:
-        """Whether only the last phase has to wait in full for eventual consistency (`run.convergence`)."""
+        """Whether only the last phase has to wait in full for eventual consistency (`run.recovery.convergence`)."""
         if self.test.consistency != EVENTUAL or not self.test.has_revision(REALISTIC_DATA):
             return False
         has_several_rounds = self.test.has_rounds and self.workload.is_repeatable

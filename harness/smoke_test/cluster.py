@@ -14,7 +14,7 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.timeouts import describe_setting
-from splitbrain.harness.run.data import create_workload, get_padding
+from splitbrain.harness.run.operations.data import create_workload, get_padding
 from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
 from splitbrain.harness.smoke_test.errors import StepFailed
 from splitbrain.harness.workloads.auditable import Auditable

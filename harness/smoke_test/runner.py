@@ -23,9 +23,9 @@ from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageErro
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
 from splitbrain.harness.run.actors import create_driver, create_workers
-from splitbrain.harness.run.final_operations import FinalOperations
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, start_nodes
+from splitbrain.harness.run.recovery.keys import FinalOperations
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.smoke_test import clients, data, members, nodes
 from splitbrain.harness.smoke_test.cluster import Fixture

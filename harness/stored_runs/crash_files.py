@@ -1,4 +1,4 @@
-"""The files that a failed run keeps of each crash that preceded the failure; see `run.crash_evidence`."""
+"""The files that a failed run keeps of each crash that preceded the failure; see `run.files.crashes`."""
 
 from __future__ import annotations
 

@@ -22,8 +22,8 @@ from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.environments.temporary import scratch_directory
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nemesis.player import estimate_longest_round_s
-from splitbrain.harness.run import violation_marker
 from splitbrain.harness.run.environment import require_possible
+from splitbrain.harness.run.files import violation_marker
 from splitbrain.harness.run.launch import settle_timeouts
 from splitbrain.harness.run.runner import save_results
 from splitbrain.harness.run.wrapper import Inspected, Inspection, Wrapper

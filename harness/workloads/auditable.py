@@ -1,4 +1,4 @@
-"""What a workload supplies so that a healed cluster can be audited (`run.audit`): probes, and reads of whole keys."""
+"""What a workload supplies so that a healed cluster can be audited (`run.recovery`): probes, and reads of whole keys."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Stop(NamedTuple):
 
 @runtime_checkable
 class Tours(Protocol):
-    """A workload whose keys can only be looked at by updating them; see `run.tour`."""
+    """A workload whose keys can only be looked at by updating them; see `run.recovery.updates`."""
 
     def build_warm_up(self, unused_key: int) -> Template:
         """Return an operation that does nothing to the key."""

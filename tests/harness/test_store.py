@@ -15,7 +15,7 @@ import pytest
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.errors import UsageError
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.store import claim_directory, create_run_directory, save
 
 NOON = datetime(2026, 1, 2, 12, 0, 0, 345_000, tzinfo=UTC)

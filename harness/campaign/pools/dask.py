@@ -31,8 +31,8 @@ from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.explore.memory import merge_sweeps, read_sweeps
 from splitbrain.harness.explore.sweep import Sweep
 from splitbrain.harness.nemesis.option import is_exploring
-from splitbrain.harness.run import violation_marker
-from splitbrain.harness.run.violation_marker import CheckState
+from splitbrain.harness.run.files import violation_marker
+from splitbrain.harness.run.files.violation_marker import CheckState
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.store import CHECK_STATE, Say, save
 from splitbrain.harness.stored_runs.files import Assignment

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import violation_marker
-from splitbrain.harness.run.violation_marker import CheckState
+from splitbrain.harness.run.files import violation_marker
+from splitbrain.harness.run.files.violation_marker import CheckState
 from splitbrain.harness.store import RESULTS, save, sync
 from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import CRASH_ENDINGS, Outcome, Row

@@ -36,7 +36,7 @@ from splitbrain.harness.errors import (
     Interrupted,
     is_out_of_memory,
 )
-from splitbrain.harness.run import violation_marker
+from splitbrain.harness.run.files import violation_marker
 from splitbrain.harness.store import HISTORY, RESULTS
 from splitbrain.harness.stored_runs.files import Assignment
 from splitbrain.harness.stored_runs.row import Row

@@ -22,7 +22,7 @@ from splitbrain.harness.clients.cas_objects import NO_KEY
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.report.bug.support.answers import DAMAGED, Answer, Expectation, digest, extract_content
 from splitbrain.harness.report.bug.support.clients import Call
-from splitbrain.harness.run.data import get_padding
+from splitbrain.harness.run.operations.data import get_padding
 from splitbrain.harness.workloads.bank import Bank
 from splitbrain.harness.workloads.base import Workload
 from splitbrain.harness.workloads.counter import Counter

@@ -30,7 +30,7 @@ from splitbrain.harness.report.bug.saved_data import Restart
 from splitbrain.harness.report.bug.support.answers import Answer, Expectation
 from splitbrain.harness.report.bug.support.check import Symptom
 from splitbrain.harness.report.bug.support.clients import STATUS_CALL, Call
-from splitbrain.harness.run.data import create_workload, get_padding
+from splitbrain.harness.run.operations.data import create_workload, get_padding
 from splitbrain.harness.store import HISTORY
 from splitbrain.harness.stored_runs.logs import find_cited_line
 from splitbrain.harness.stored_runs.run import SavedResults, convert_or_none, read_events

@@ -22,9 +22,9 @@ from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.replay.recurrence import confidence_interval
+from splitbrain.harness.run.files.nodes import remove_node_data
 from splitbrain.harness.run.launch import run_test
-from splitbrain.harness.run.node_files import remove_node_data
-from splitbrain.harness.run.rounds import measure_rounds
+from splitbrain.harness.run.rounds.scripts import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.comparison import count_counterexample
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate

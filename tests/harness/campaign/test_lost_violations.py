@@ -21,8 +21,9 @@ from splitbrain.harness.campaign.pools import exits
 from splitbrain.harness.campaign.pools.exits import RESULTS_LOST
 from splitbrain.harness.campaign.runner import write_summary
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run import runner, violation_marker
-from splitbrain.harness.run.violation_marker import CheckState
+from splitbrain.harness.run import runner
+from splitbrain.harness.run.files import violation_marker
+from splitbrain.harness.run.files.violation_marker import CheckState
 from splitbrain.harness.stored_runs.catalogue import open_catalogue
 from splitbrain.harness.stored_runs.files import load_assignment, load_row
 from support.campaigns import BROKEN, SEEN_BROKEN, SHORT, summary, the_campaign

@@ -11,7 +11,7 @@ from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.run.coverage import add_coverage
+from splitbrain.harness.run.untested import add_coverage
 from splitbrain.harness.systems.base import System
 
 RESULTS = Results(Verdict.VALID, "", {}, {}, [], {}, leader_changes=4, seed=1, version="", command="")

@@ -12,8 +12,8 @@ from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import AnyOf, Calls, Limit, Stagger, Template, TimeLimit, clients, nemesis, operations
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
 from splitbrain.harness.nodes.policy import VIRTUAL_TIME
-from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
+from splitbrain.harness.run.operations.driver import Driver
 
 
 class Bare:

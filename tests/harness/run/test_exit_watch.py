@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 from splitbrain import System
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.run.exit_watch import ExitWatch
+from splitbrain.harness.run.recovery.exits import ExitWatch
 
 
 class Exiting(System):

@@ -17,7 +17,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.cli import call
 from splitbrain.harness.environments.digest import Digest
 from splitbrain.harness.errors import EnvironmentFailure
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
 
 _ENVIRONMENT = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
 """For processes whose files may not grow: Python would leave truncated bytecode for everybody else."""

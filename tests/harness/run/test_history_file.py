@@ -17,8 +17,8 @@ from splitbrain.harness.environments.real.runtime import AsyncioRuntime
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import AnyOf, Calls, Limit, OnThreads, Template, clients
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
-from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
+from splitbrain.harness.run.operations.driver import Driver
 from support.leftovers import processes_naming
 from support.waiting import async_eventually, eventually
 

@@ -11,7 +11,7 @@ from splitbrain.harness.environments.points import Point
 from splitbrain.harness.nemesis.player import Miss, Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint
 from splitbrain.harness.nemesis.substitution import MAX_FRUITLESS_ATTEMPTS, describe_substitutions
-from splitbrain.harness.run.substitutes import SubstituteRounds
+from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
 
 
 def play(script, cycles):

@@ -21,8 +21,8 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS, Timeouts, read_timeouts
 from splitbrain.harness.replay.plan import build_replay_test
+from splitbrain.harness.run.files.nodes import remove_node_data
 from splitbrain.harness.run.launch import settle_timeouts
-from splitbrain.harness.run.node_files import remove_node_data
 from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.testing.keywords import define_case

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from splitbrain.checkers.history import NEMESIS, Event
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.stored_runs.statistics import read_facts, side_of
 from splitbrain.harness.stored_runs.verification import read_run_row
 

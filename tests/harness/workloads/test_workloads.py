@@ -30,8 +30,8 @@ from splitbrain.harness.environments.sim.loop import Loop, SimFuture
 from splitbrain.harness.generator import TimeLimit
 from splitbrain.harness.generator.interpreter import Interpreter
 from splitbrain.harness.nodes.policy import VIRTUAL_TIME
-from splitbrain.harness.run.driver import Driver, Worker
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
+from splitbrain.harness.run.operations.driver import Driver, Worker
 from splitbrain.harness.workloads import WORKLOADS, is_served
 from splitbrain.harness.workloads.pace import Pace
 from support import ROOT

@@ -237,7 +237,7 @@ def test_a_run_whose_worker_is_lost_before_its_files_are_home_is_repeated(tmp_pa
 def test_a_violation_whose_files_cannot_be_saved_at_home_is_not_repeated(tmp_path):
     from splitbrain.harness.campaign.pools import dask
     from splitbrain.harness.campaign.pools.exits import recover_killed_run
-    from splitbrain.harness.run import violation_marker
+    from splitbrain.harness.run.files import violation_marker
 
     assignment = Assignment(campaign="c", job="j", cell=Cell(env="sim"), seed=1, attempt=1, began=0.0)
     task = Task(store=tmp_path, run=tmp_path, assignment=assignment, limits=RunLimits(1.0, 256))

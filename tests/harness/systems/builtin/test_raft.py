@@ -16,7 +16,7 @@ from splitbrain.harness.clients.base import Definite
 from splitbrain.harness.environments.sim.loop import Loop
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.nodes.runtime import CallFailed, ConnectFailed
-from splitbrain.harness.run.driver import Worker
+from splitbrain.harness.run.operations.driver import Worker
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.workloads import WORKLOADS
 

@@ -12,7 +12,7 @@ from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.report.bug.expectation import KeyHistory, choose_question, split_by_key
 from splitbrain.harness.report.bug.support.answers import Answer
 from splitbrain.harness.report.bug.support.clients import parse_output
-from splitbrain.harness.run.data import create_workload
+from splitbrain.harness.run.operations.data import create_workload
 from splitbrain.harness.stored_runs.artefact import read_artefact
 from splitbrain.harness.stored_runs.run import read_events
 from support.local_commands import run_command

@@ -12,15 +12,15 @@ from splitbrain.harness.checks.audit import list_read_keys, summarize_audit
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.audit import Auditor
-from splitbrain.harness.run.convergence import Convergence, wait_without_audit
-from splitbrain.harness.run.driver import Driver, Worker
-from splitbrain.harness.run.exit_watch import start_after_expected_exits, start_after_other_crashes
-from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations
-from splitbrain.harness.run.node_clients import NodeClients
-from splitbrain.harness.run.roll_call import RollCall, list_silent_nodes
+from splitbrain.harness.run.operations.clients import NodeClients
+from splitbrain.harness.run.operations.driver import Driver, Worker
+from splitbrain.harness.run.recovery.audit import Auditor
+from splitbrain.harness.run.recovery.convergence import Convergence, wait_without_audit
+from splitbrain.harness.run.recovery.exits import start_after_expected_exits, start_after_other_crashes
+from splitbrain.harness.run.recovery.keys import ONE_ATTEMPT, FinalOperations
+from splitbrain.harness.run.recovery.unaudited import RollCall, list_silent_nodes
+from splitbrain.harness.run.recovery.updates import tour_keys, warm_up
 from splitbrain.harness.run.session import Session
-from splitbrain.harness.run.tour import tour_keys, warm_up
 from splitbrain.harness.systems.base import Problem
 
 _MAX_INTERRUPTED_AUDITS = 3

@@ -20,12 +20,12 @@ from splitbrain.harness.nemesis.scenario import (
     awaits_first_update,
 )
 from splitbrain.harness.run.actors import Actors, create_player
-from splitbrain.harness.run.audit import survey
-from splitbrain.harness.run.fail_fast import is_due_for_check
 from splitbrain.harness.run.final_phase import FinalPhase
-from splitbrain.harness.run.first_start import FirstStartCrash, choose_script_after_start
 from splitbrain.harness.run.lifecycle import collect_exits, fetch_logs
-from splitbrain.harness.run.rounds import RoundPlayer, RoundSource
+from splitbrain.harness.run.operations.fail_fast import is_due_for_check
+from splitbrain.harness.run.recovery.audit import survey
+from splitbrain.harness.run.rounds.first_start import FirstStartCrash, choose_script_after_start
+from splitbrain.harness.run.rounds.scripts import RoundPlayer, RoundSource
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.pace import Pace
 

@@ -23,7 +23,7 @@ from splitbrain.harness.generator import EXHAUSTED, Generator
 from splitbrain.harness.generator.context import Later, Template, Thread
 from splitbrain.harness.generator.interpreter import Completion, Done, Interpreter
 from splitbrain.harness.nodes.runtime import Future, Runtime
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
 
 Handler = Callable[[Event], Awaitable[Completion]]
 """Executes the operations of one thread. Always returns a completion, and raises only because of a bug."""

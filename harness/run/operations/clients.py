@@ -11,7 +11,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import Template
-from splitbrain.harness.run.driver import Driver, Worker
+from splitbrain.harness.run.operations.driver import Driver, Worker
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.auditable import NoSuccess
 

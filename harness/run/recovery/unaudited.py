@@ -11,8 +11,8 @@ from splitbrain.harness.checks.coverage import find_last_error
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.driver import Worker
-from splitbrain.harness.run.final_operations import FinalOperations
+from splitbrain.harness.run.operations.driver import Worker
+from splitbrain.harness.run.recovery.keys import FinalOperations
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem

@@ -18,7 +18,7 @@ from splitbrain.harness.environments.base import Programs
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.nodes.warnings import EVIDENCE
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.store import save
 from splitbrain.harness.stored_runs.crash_files import locate_archive, locate_record, read_crashes
 from splitbrain.harness.stored_runs.run import SavedResults

@@ -2,9 +2,9 @@
 
     before the faults  `survey` probes each kind of operation at each node, for the table in `checks.successes`
     main phase         the workload keeps what a fault may have harmed (`workloads.retirement`)
-    final phase        `Auditor` probes again (`run.probes`), and reads every key through every node (`run.replicas`)
+    final phase        `Auditor` probes again (`probes`), and reads every key through every node (`replicas`)
 
-Keys that cannot be read without changing them take a `run.tour` instead.
+Keys that cannot be read without changing them take a `run.recovery.updates` instead.
 `checks.audit` sums up what was looked at.
 """
 
@@ -13,12 +13,12 @@ from __future__ import annotations
 from splitbrain.checkers.history import Key
 from splitbrain.harness.definition.revisions import RETIRED_KEYS
 from splitbrain.harness.run.actors import Actors
-from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.exit_watch import ExitWatch
-from splitbrain.harness.run.final_operations import ONE_ATTEMPT, FinalOperations
-from splitbrain.harness.run.node_clients import NodeClients
-from splitbrain.harness.run.probes import Probes
-from splitbrain.harness.run.replicas import ReplicaReads
+from splitbrain.harness.run.operations.clients import NodeClients
+from splitbrain.harness.run.operations.driver import Driver
+from splitbrain.harness.run.recovery.exits import ExitWatch
+from splitbrain.harness.run.recovery.keys import ONE_ATTEMPT, FinalOperations
+from splitbrain.harness.run.recovery.probes import Probes
+from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.auditable import Auditable
 

@@ -13,7 +13,7 @@ from itertools import count
 
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.node_clients import NodeClients
+from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.auditable import NoSuccess, Stop, Tours
 from splitbrain.harness.workloads.pace import VALUES_PER_KEY, find_first_value

@@ -18,7 +18,7 @@ from splitbrain.harness.checks.coverage import describe_last_error
 from splitbrain.harness.checks.liveness import AuditProblem
 from splitbrain.harness.checks.observations import Lag
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.node_clients import NodeClients
+from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem

@@ -22,9 +22,9 @@ from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
 from splitbrain.harness.nemesis.scenario import assign_roles
 from splitbrain.harness.nemesis.selection import RecurringFault
-from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.history_file import HistoryFile
-from splitbrain.harness.run.substitutes import SubstituteRounds
+from splitbrain.harness.run.files.history import HistoryFile
+from splitbrain.harness.run.operations.driver import Driver
+from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
 
 _POLL_S = 0.05
 
@@ -39,7 +39,7 @@ MAX_INCOMPLETE_ROUNDS = 3
 
 
 class RoundSource(Protocol):
-    """Supplies the steps of each round: those of a scenario (`run.scenario`), or drawn ones (`run.exploration`)."""
+    """Supplies the steps of each round: those of a scenario (`scenario`), or drawn ones (`exploration`)."""
 
     fault_specs: tuple[NemesisSpec, ...]
     """The faults that the steps may start."""

@@ -48,9 +48,9 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
-from splitbrain.harness.run.blame import assign_blame
-from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, measure_rounds
-from splitbrain.harness.run.substitutes import SubstituteRounds
+from splitbrain.harness.run.rounds.retries import assign_blame
+from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS, measure_rounds
+from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
 from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.stored_runs.files import load_assignment

@@ -13,8 +13,8 @@ from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, list_specs, split_rounds
 from splitbrain.harness.nemesis.selection import RecurringFault
-from splitbrain.harness.run.rounds import needs_another_round
-from splitbrain.harness.run.substitutes import SubstituteRounds
+from splitbrain.harness.run.rounds.scripts import needs_another_round
+from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
 
 
 class ScenarioRounds:

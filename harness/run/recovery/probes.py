@@ -18,7 +18,7 @@ from splitbrain.harness.checks.liveness import DEAF_NODE_RULE, AuditProblem
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import Template
-from splitbrain.harness.run.node_clients import NodeClients
+from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
@@ -206,7 +206,7 @@ class Probes:
         message = f"{kind} no longer succeeds at {', '.join(failed)}; {last_error}"
         served_ns = self._session.cluster.served_ns
         is_deaf = all(served_ns.get(node, -1) < self._healed_ns for node in failed)
-        if is_deaf:  # baselines know this failure from `run.roll_call`
+        if is_deaf:  # baselines know this failure from `run.recovery.unaudited`
             message = f"the clients of {', '.join(failed)} succeeded before the faults, but no longer do; {last_error}"
             return Problem(message, DEAF_NODE_RULE)
         if self._list_succeeded(kind):

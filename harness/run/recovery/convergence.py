@@ -17,9 +17,9 @@ from splitbrain.checkers.result import Verdict
 from splitbrain.harness import generator
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import EachProcess, Template, operations
-from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.node_clients import NodeClients
-from splitbrain.harness.run.replicas import ReplicaReads
+from splitbrain.harness.run.operations.clients import NodeClients
+from splitbrain.harness.run.operations.driver import Driver
+from splitbrain.harness.run.recovery.replicas import ReplicaReads
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.auditable import NoSuccess
 

@@ -18,7 +18,7 @@ from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.wanted import has_wanted, is_wanted_exit
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
-from splitbrain.harness.run.history_file import HistoryFile
+from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.workloads.base import Workload
 
 _INTERVAL_NS = 250_000_000

@@ -31,7 +31,7 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.actors import create_nemesis, create_player
 from splitbrain.harness.run.faults import select_session_faults
-from splitbrain.harness.run.rounds import MAX_INCOMPLETE_ROUNDS, RoundSource
+from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS, RoundSource
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.store import DEFINITION, RunDirectory
 from splitbrain.harness.systems.base import Problem

@@ -29,8 +29,8 @@ from splitbrain.harness.generator import (
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.exit_watch import ExitWatch
+from splitbrain.harness.run.operations.driver import Driver
+from splitbrain.harness.run.recovery.exits import ExitWatch
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.base import CatchesUp
 from splitbrain.harness.workloads.pace import Pace

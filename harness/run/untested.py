@@ -16,7 +16,7 @@ from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.faults.transfer import TransferFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.substitution import describe_substitutions
-from splitbrain.harness.run.data import list_data_omissions
+from splitbrain.harness.run.operations.data import list_data_omissions
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.faults import list_custom_faults
 

@@ -1,0 +1,1 @@
+"""What a run writes to its directory, apart from its results."""
