@@ -15,14 +15,17 @@ from splitbrain.harness.environments.base import Node
 from splitbrain.harness.workloads.auditable import Auditable
 from splitbrain.harness.workloads.base import Workload
 
+AUDIT = "audit"
+"""The topic of what an audit could not confirm."""
+
 
 class Audit(Struct, frozen=True):
-    """The last final phase of a run, as stored in `results.json`.
+    """A summary of the last examination of a run, as stored in `results.json`.
 
     - `keys` counts the keys that were read, and `keys_by_node` those that were read through each node.
     - `successes` has the nodes at which each kind of operation succeeded.
-    - `left_out` counts the keys that were not read through some node, because of the limit on these reads.
-    - `unconfirmed` says what else could not be looked at.
+    - `left_out` counts the keys that any examination had no time to read through some node.
+    - `unconfirmed` says what else any examination could not look at.
     """
 
     keys: int
@@ -33,7 +36,7 @@ class Audit(Struct, frozen=True):
 
 
 def summarize_audit(test: Test, workload: Workload, final: Iterable[Event]) -> Audit:
-    """Return what has succeeded among the events of a final phase."""
+    """Return what has succeeded among the events of an examination."""
     keys: dict[Node, set[Key]] = {node: set() for node in test.nodes}
     successes = defaultdict[str, set[Node]](set)
     auditable = workload if isinstance(workload, Auditable) and workload.is_auditable else None
@@ -84,11 +87,3 @@ def describe_audit(audit: Audit) -> str:
         kinds_by_place[place].append(kind)
     successes = [f"{', '.join(kinds)} succeeded at {place}" for place, kinds in kinds_by_place.items()]
     return "; ".join([f"{keys} read through {through}", *successes])
-
-
-def list_gaps(audit: Audit) -> list[str]:
-    """Return what the audit should have looked at, but did not."""
-    if not audit.left_out:
-        return list(audit.unconfirmed)
-    gap = f"there was no time to read {audit.left_out} of {audit.keys} keys through every node"
-    return [f"{gap}; raise --recovery-timeout to read more", *audit.unconfirmed]

@@ -24,6 +24,9 @@ OMISSIONS = {
 }
 """What one run may well omit. A campaign warns if all of its runs do."""
 
+SILENT = "silent"
+"""The topic of nodes that have answered no client after the faults."""
+
 DAMAGE_WARNING = "damage"
 """The topic of the only warning that sends the reader to a node's log, so that a campaign must keep the log."""
 

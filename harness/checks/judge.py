@@ -25,6 +25,7 @@ from splitbrain.harness.checks.coverage import (
 from splitbrain.harness.checks.doubts import apply_doubts, is_untested
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.exit_policy import find_unexplained_exits
+from splitbrain.harness.checks.findings import Findings, add_findings, merge_audits
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
@@ -242,7 +243,7 @@ def _add_observations(results: Results, observations: RunObservations) -> Result
         system_version=observations.system_version,
         programs=observations.programs,
         images=observations.images or UNSET,
-        audit=observations.audit or UNSET,
+        audit=merge_audits(observations.after_healing) or UNSET,
         preloaded=UNSET if observations.preloaded is None else len(observations.preloaded.keys),
         rounds=observations.rounds or UNSET,
         points=UNSET if observations.points is None else list_point_rows(observations.points, results.faults),
@@ -318,14 +319,21 @@ def _amend_checks(
         checks = {"exits": checks["exits"], **checks}  # a crash is the likely cause of any other failure
     if test.look_for:
         checks = put_wanted_first(test.look_for, checks)
-    if observations.replica_difference is not None:
-        has_only_lag = observations.lag is not None and checks["linearizable"].verdict is not Verdict.INVALID
+    last_round = _add_findings_of_last_round(observations)
+    if last_round.replica_difference is not None:
+        has_only_lag = last_round.lag is not None and checks["linearizable"].verdict is not Verdict.INVALID
         name = "recovery" if has_only_lag else "linearizable"
-        checks[name] = explain_failure(checks[name], observations.replica_difference)
+        checks[name] = explain_failure(checks[name], last_round.replica_difference)
     if caveat := _find_caveat(test, events):
         checks |= {name: explain_failure(checks[name], caveat) for name in SAFETY_CHECKS if name in checks}
     checks = apply_doubts(checks, observations.excuses)
     return checks | _check_completeness(test, observations, checks)
+
+
+def _add_findings_of_last_round(observations: RunObservations) -> Findings:
+    """Earlier rounds have passed, so an update that landed late explains any difference between their replicas."""
+    recoveries = observations.after_healing
+    return add_findings([each for each in recoveries if each.round_number == recoveries[-1].round_number])
 
 
 def _check_traces(test: Test, observations: RunObservations) -> dict[str, Check]:
@@ -346,7 +354,8 @@ def _find_caveat(test: Test, events: Sequence[Event]) -> str | None:
 
 def _is_cut_short(observations: RunObservations, recovery: Check) -> bool:
     """Return whether the final operations lacked a healed cluster, through no fault of the system."""
-    return recovery.verdict is Verdict.UNKNOWN and bool(observations.failure or observations.unrecovered)
+    failure = observations.failure or add_findings(observations.after_healing).main_failure
+    return recovery.verdict is Verdict.UNKNOWN and bool(failure)
 
 
 def _list_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]:
@@ -361,6 +370,7 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
     """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
     rows = {}
     rounds = observations.rounds
+    lag = add_findings(observations.after_healing).lag
     is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
     if observations.ended_early_ns is not None and not is_invalid:
         cause = "the run ended early because of a violation that the complete history does not confirm"
@@ -368,8 +378,8 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
     elif observations.ended_early_ns is not None:
         seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
         rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
-    elif observations.lag is not None and not is_invalid and checks["recovery"].verdict is Verdict.VALID:
-        rows["recovery"] = Check(Verdict.UNKNOWN, f"inconclusive: at the recovery timeout, {observations.lag.message}")
+    elif lag is not None and not is_invalid and checks["recovery"].verdict is Verdict.VALID:
+        rows["recovery"] = Check(Verdict.UNKNOWN, f"inconclusive: at the recovery timeout, {lag.message}")
     elif observations.missing_update and checks["stats"].verdict is Verdict.VALID:
         rows["stats"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.missing_update}; see the nodes' logs")
     elif test.scenario and rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
@@ -384,11 +394,14 @@ def _check_completeness(test: Test, observations: RunObservations, checks: Mappi
 
 def _describe_unread(observations: RunObservations) -> str | None:
     """Return what the last final phase had to read, but did not."""
+    if not observations.after_healing:
+        return None
+    last = observations.after_healing[-1]
     preload = observations.preloaded
-    if preload is not None and preload.read_count < len(preload.keys):
-        return f"only {preload.read_count} of {len(preload.keys)} preloaded keys were read at the end"
-    if observations.without_final_reads:
-        return f"final reads failed at {', '.join(observations.without_final_reads)}, so the replicas may differ"
+    if preload is not None and last.read_preloaded < len(preload.keys):
+        return f"only {last.read_preloaded} of {len(preload.keys)} preloaded keys were read at the end"
+    if last.findings.without_final_reads:
+        return f"final reads failed at {', '.join(last.findings.without_final_reads)}, so the replicas may differ"
     return None
 
 

@@ -22,6 +22,7 @@ import msgspec
 
 from splitbrain.checkers.history import NEMESIS, Event, Key
 from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.checks.findings import FailedAudit
 from splitbrain.harness.checks.outcome import MAX_STORED_KEYS, DescribedViolation, LivenessViolation
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.clients.cas_objects import CONTENDED
@@ -167,18 +168,14 @@ def unserved_violation(keys: Sequence[Key], limit_s: float, last_event: str) -> 
     )
 
 
-class AuditProblem(Problem):
-    """What an audit has found in a cluster that is healthy."""
-
-
-def audit_violation(problem: AuditProblem, limit_s: float, last_event: str, time_ns: int) -> LivenessViolation:
+def audit_violation(failure: FailedAudit, limit_s: float, last_event: str, time_ns: int) -> LivenessViolation:
     """Return the violation for an audit that gave up at that time."""
     violation = _build_liveness_violation(
-        problem.rule,
-        f"the cluster did not recover. {limit_s:g} s after the last {last_event}, {problem}.",
+        failure.rule,
+        f"the cluster did not recover. {limit_s:g} s after the last {last_event}, {failure.problem}.",
         (),
         limit_s,
-        problem=str(problem),
+        problem=failure.problem,
         hint=_RECOVERY_HINT,
     )
     return msgspec.structs.replace(violation, time_ns=time_ns)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from pathlib import Path
 
 import msgspec
 
 from splitbrain.checkers.history import Key
-from splitbrain.harness.checks.audit import Audit
 from splitbrain.harness.checks.exit_policy import ExitPolicy
+from splitbrain.harness.checks.findings import Recovery
 from splitbrain.harness.checks.logs import FetchedLogs
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.successes import SuccessTable
@@ -38,38 +38,20 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
     steps: tuple[str, ...] = ()
 
 
-class Lag(msgspec.Struct, frozen=True):
-    """A node of the healed cluster still lacked an acknowledged update after the recovery timeout.
-
-    Unless that `is_certain`, another update may have replaced it. If it `shows_in_history`, that check reports it.
-    """
-
-    message: str
-    is_certain: bool
-    shows_in_history: bool
-
-
-class Preload(msgspec.Struct):
-    """The indexes of the events of a preload, its acknowledged `keys`, and how many the latest final phase has read."""
+class Preload(msgspec.Struct, frozen=True):
+    """The keys that were written before the first fault: the indexes of their events, and the acknowledged `keys`."""
 
     span: range
     keys: Set[Key]
-    read_count: int = 0
 
 
 class RunObservations(msgspec.Struct):
     """The observations of a run that are not in its history.
 
     - `failure`: the error that aborted the run.
-    - `unrecovered`: why the healed cluster was not healthy.
-    - `unserved`: the keys that the healed cluster did not serve; None if the run did not reach the final phase.
-    - `unserved_under_lasting_faults`: the keys that it did not serve under lasting faults.
-    - `lasting_end_ns`, `final_end_ns`: when it was last asked for these keys.
+    - `recoveries`: the result of every examination of the cluster (`run.recovery`), in order.
     - `successes`: where each kind of operation has succeeded; None without audits.
     - `probe_spans`: the indexes of the events of probes and of the preload.
-    - `without_final_reads`: the replicas that had to show that they have converged, but stopped answering.
-    - `untoured_keys`, `untoured_nodes`: the keys for which there was no time, and the nodes that were skipped.
-    - `audit`: what the last final phase looked at. `lag` and `replica_difference` are what it saw of the replicas.
     - `skipped`: the faults that could not be injected here, with the reasons.
     - `unused`: the faults that act on something that the nodes have never used, with the evidence of that.
     - `offered`: the capabilities of the environment on a machine that lacks nothing.
@@ -83,9 +65,6 @@ class RunObservations(msgspec.Struct):
     - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
-    - `absent`: the damaged nodes that did not work in the healed cluster.
-    - `impaired`: the damaged nodes that seemed to work, but failed a probe in some audit.
-    - `silent`: the nodes that answered no client in the end, and of which only an open port says that they work.
     - `has_unconfirmed_members`: whether members have changed only on the adapter's word.
     - `layer_failure`: how the disk or clock layer failed. The ledger then has a doubt about every check.
     - `custom_checks`: the row of each of the adapter's checks.
@@ -100,20 +79,10 @@ class RunObservations(msgspec.Struct):
     """
 
     failure: str | None = None
-    unrecovered: str | None = None
-    unserved: Sequence[Key] | None = None
-    unserved_under_lasting_faults: Sequence[Key] = ()
-    lasting_end_ns: int = 0
-    final_end_ns: int = 0
+    recoveries: list[Recovery] = []
     successes: SuccessTable | None = None
     probe_spans: list[range] = []
     preloaded: Preload | None = None
-    without_final_reads: Sequence[Node] = ()
-    untoured_keys: set[Key] = set()
-    untoured_nodes: set[str] = set()
-    audit: Audit | None = None
-    lag: Lag | None = None
-    replica_difference: str | None = None
     skipped: Mapping[str, str] = {}
     unused: Mapping[str, str] = {}
     offered: frozenset[Capability] = frozenset()
@@ -132,9 +101,6 @@ class RunObservations(msgspec.Struct):
     exit_policy: ExitPolicy = ExitPolicy()
     fatal_log_patterns: Sequence[str] = ()
     logs: FetchedLogs | None = None
-    absent: Collection[Node] = ()
-    impaired: set[Node] = set()
-    silent: Sequence[Node] = ()
     has_unconfirmed_members: bool = False
     layer_failure: str | None = None
     custom_checks: Mapping[str, Check] = {}
@@ -148,3 +114,8 @@ class RunObservations(msgspec.Struct):
     images: Mapping[str, str] = {}
     system_version: str = ""
     substitutions: Sequence[Substitution] = ()
+
+    @property
+    def after_healing(self) -> list[Recovery]:
+        """The examinations of the healed cluster. There are none if the run did not reach a final phase."""
+        return [recovery for recovery in self.recoveries if not recovery.has_lasting_faults]

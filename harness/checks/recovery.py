@@ -1,18 +1,19 @@
 """The check `recovery` of a run: whether the cluster served clients again after its faults.
 
+It judges what the examinations of the cluster have found (`checks.findings`). A failure in any examination counts.
 A check that could not be completed is `unknown`, never valid.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.audit import describe_audit
 from splitbrain.harness.checks.coverage import describe_last_error, find_last_error, is_timeout_error
+from splitbrain.harness.checks.findings import FailedAudit, Recovery, Unhealthy, add_findings
 from splitbrain.harness.checks.liveness import (
-    AuditProblem,
     audit_violation,
     find_first_stall,
     find_never_answered,
@@ -53,19 +54,20 @@ def check_recovery(test: Test, observations: RunObservations, events: Sequence[E
         excused.append(Check(Verdict.UNKNOWN, f"recovery was not tested: {excuse.reason}", failure.reason))
     if excused:
         return excused[0]
-    if observations.unserved is None:
+    if not observations.after_healing:
         return Check(Verdict.UNKNOWN, "the run ended before its final phase")
-    if observations.lag is not None and not observations.lag.is_certain:
+    findings = add_findings(observations.after_healing)
+    if findings.lag is not None and not findings.lag.is_certain:
         doubt = "the system may have ordered the updates differently"
-        return Check(Verdict.UNKNOWN, f"inconclusive: it seems that {observations.lag.message}, but {doubt}")
+        return Check(Verdict.UNKNOWN, f"inconclusive: it seems that {findings.lag.message}, but {doubt}")
 
     reason = f"the healed cluster served every {WORKLOADS.find(test.workload).unit}"
-    for node in sorted({*observations.absent, *observations.impaired}):
+    for node in sorted(findings.damaged):
         own = [excuse for excuse in observations.excuses if excuse.node == node and excuse.is_certain]
         if latest := use_excuse(reversed(own), RECOVERY):
             reason += f", without {node} ({latest.reason})"
-    if observations.audit is not None:
-        reason += f": {describe_audit(observations.audit)}"
+    if (audit := observations.after_healing[-1].audit) is not None:
+        reason += f": {describe_audit(audit)}"
     return Check(Verdict.VALID, reason)
 
 
@@ -76,57 +78,58 @@ def _explain_untested(test: Test, observations: RunObservations, events: Sequenc
     for fault in recorded_faults(events):
         if fault.undo_error is not None:
             return f"recovery was not tested: {fault.name} was not healed: {fault.undo_error}"
-    if not observations.unrecovered and not observations.unserved:
+    findings = add_findings(observations.after_healing)
+    if not findings.failures:
         return None
 
     # What did not work before the faults has not failed to recover from them.
+    failure = findings.main_failure
     if not observations.is_first_start and not has_served_before_faults(events):
-        problem = observations.unrecovered or f"{len(observations.unserved or ())} keys were not served"
+        problem = failure.problem if failure else f"{len(findings.unserved_keys)} keys were not served"
         return _describe_never_served(test, problem, events)
-    if not observations.unrecovered and (failed := find_never_answered(events)):
+    if failure is None and (failed := find_never_answered(events)):
         last_error = describe_last_error(failed.error, test.operation_timeout_s)
         return f"no {failed.f} succeeded, not even before any fault; {last_error}"
     return None
 
 
-def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> Iterator[tuple[int, Check]]:
-    """Yield each failure to serve with its time: under lasting faults, in the final phase, and in a stall."""
+def _list_failures(test: Test, observations: RunObservations, events: Sequence[Event]) -> list[tuple[int, Check]]:
+    """Return each failure to serve with its time: the failures of all examinations, or else a stall."""
+    checks = [(each.findings.end_ns, describe_failure(test, each, events)) for each in observations.recoveries]
+    failures = [(time_ns, check) for time_ns, check in checks if check is not None]
+    if failures or not observations.after_healing or observations.stall_limit_s is None:
+        return failures
+
+    # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
+    extra_timeout_s = max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
+    stall_limit_s = observations.stall_limit_s + extra_timeout_s
+    stall = find_first_stall(events, WORKLOADS.find(test.workload).reads, stall_limit_s)
+    return [(stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s)))] if stall else []
+
+
+def describe_failure(test: Test, recovery: Recovery, events: Sequence[Event]) -> Check | None:
+    """Return the failed check for one examination, if it has found a failure. Doubts are not considered."""
+    findings = recovery.findings
+    keys = findings.unserved_keys
     limit_s = test.recovery_limit_s
-    last_event = "fault was healed" if test.nemesis else "operation"
-    if keys := observations.unserved_under_lasting_faults:
+    if recovery.has_lasting_faults:
         lasting = [spec.name for spec in test.nemesis if spec.lasting]
-        yield observations.lasting_end_ns, _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting))
-    if observations.unserved is None:
-        return
-    if problems := _list_audit_problems(observations):
-        violations = [audit_violation(problem, limit_s, last_event, observations.final_end_ns) for problem in problems]
-        yield observations.final_end_ns, _build_liveness_check(*violations)
-    elif observations.unrecovered is not None:
-        violations = recovery_failures(observations.unrecovered, observations.unserved, limit_s, last_event)
-        yield observations.final_end_ns, _build_liveness_check(*violations)
-    elif observations.unserved:
-        violation = unserved_violation(observations.unserved, limit_s, last_event)
-        detail = _describe_absent(observations.absent) or _describe_final_timeouts(test, events)
-        yield observations.final_end_ns, _build_liveness_check(violation, detail=detail)
-    elif observations.stall_limit_s is not None and not observations.unserved_under_lasting_faults:
-        # An operation that a fault has caught fails only at its timeout, which may be long after the fault.
-        extra_timeout_s = max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
-        stall_limit_s = observations.stall_limit_s + extra_timeout_s
-        if stall := find_first_stall(events, WORKLOADS.find(test.workload).reads, stall_limit_s):
-            yield stall.end_ns, _build_liveness_check(stall_violation(stall, stall_limit_s))
+        return _build_liveness_check(lasting_fault_violation(keys, limit_s, lasting)) if keys else None
 
+    last_event = "fault was healed" if test.nemesis else "operation"
+    failure = findings.main_failure
+    if isinstance(failure, Unhealthy):
+        return _build_liveness_check(*recovery_failures(failure.problem, keys, limit_s, last_event))
+    if failure is None and keys:
+        detail = _describe_absent(sorted(findings.damaged)) or _describe_final_timeouts(test, events)
+        return _build_liveness_check(unserved_violation(keys, limit_s, last_event), detail=detail)
 
-def _list_audit_problems(observations: RunObservations) -> list[AuditProblem]:
-    """Return what the audit has found, unless the cluster has a more basic problem."""
-    problems = []
-    if isinstance(observations.unrecovered, AuditProblem):
-        problems.append(observations.unrecovered)
-    elif observations.unrecovered or observations.unserved:
-        return []
-    lag = observations.lag
+    of_audit = [] if failure is None else [failure]
+    lag = findings.lag
     if lag is not None and lag.is_certain and not lag.shows_in_history:
-        problems.append(AuditProblem(lag.message, MISSING_DATA_RULE))
-    return problems
+        of_audit.append(FailedAudit(lag.message, MISSING_DATA_RULE))
+    violations = [audit_violation(each, limit_s, last_event, findings.end_ns) for each in of_audit]
+    return _build_liveness_check(*violations) if violations else None
 
 
 def _describe_never_served(test: Test, problem: str, events: Sequence[Event]) -> str:

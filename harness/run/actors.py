@@ -12,7 +12,6 @@ from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.clients.base import ANSWERS, Client
 from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
-from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.context import Thread
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
@@ -25,7 +24,10 @@ from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run import monitors
 from splitbrain.harness.run.faults import select_session_faults
+from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.operations.driver import Driver, Handler, Preparable, Worker
+from splitbrain.harness.run.recovery.probes import probe_before_faults
+from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.run.rounds.scripts import RoundSource, watch_updates
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
@@ -82,6 +84,28 @@ def create_driver(session: Session, workers: Sequence[Worker], nemesis: Nemesis 
 
 
 # -- clients
+
+
+def create_subject(session: Session, driver: Driver, workers: Sequence[Worker]) -> Subject:
+    """Return what probes and examinations need of the session, as it is now."""
+    return Subject(
+        test=session.test,
+        cluster=session.cluster,
+        workload=session.workload,
+        audited_workload=session.audited_workload,
+        pace=session.pace,
+        keys=session.keys,
+        clients=NodeClients(session.test, session.environment, driver, workers),
+        recorder=session.recorder,
+        success_table=session.observations.successes,
+    )
+
+
+async def probe_undisturbed_cluster(session: Session, actors: Actors) -> None:
+    """Find out what the cluster can do before any fault, if audits will compare that with what it can do afterwards."""
+    if session.audited_workload is not None and session.test.behaviour.audit == "each round" and actors.faults:
+        await probe_before_faults(create_subject(session, actors.driver, actors.workers))
+        session.keys.skip_used()
 
 
 def create_workers(session: Session) -> list[Worker]:
@@ -145,7 +169,7 @@ def create_player(
         random=source.random,
         is_cancelled=session.has_ended_early,
         recovery_s=session.test.recovery_limit_s,
-        notices_exits=session.test.has_revision(REALISTIC_DATA),
+        notices_exits=session.test.behaviour.notices_exits,
     )
 
 
@@ -167,7 +191,7 @@ def _should_skip_faults(session: Session) -> bool:
     # The faults of the last second cannot wait, unless the schedule is adaptive and so may go into overtime.
     waiting_limit_s = test.time_limit_s + test.recovery_limit_s if is_adaptive else test.time_limit_s - 1
     now_ns = session.environment.now_ns()
-    began_ns = events[0].time if session.preloaded is None else session.observations.began_ns or 0
+    began_ns = events[0].time if session.keys.preloaded is None else session.observations.began_ns or 0
     has_time = now_ns < began_ns + waiting_limit_s * 1e9
     ignored_operations = () if session.policy.reads_show_recovery else session.workload.reads
     return has_time and liveness.is_down(events, now_ns, ignored_operations)

@@ -20,11 +20,10 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from splitbrain.harness.run.actors import create_actors
+from splitbrain.harness.run.actors import create_actors, probe_undisturbed_cluster
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, collect_observations, form_cluster, start_nodes
 from splitbrain.harness.run.preload import preload_keys
-from splitbrain.harness.run.recovery.audit import survey
 from splitbrain.harness.run.rounds.first_start import prepare_first_start
 from splitbrain.harness.run.rounds.scripted import try_rounds
 from splitbrain.harness.run.rounds.timed import run_main_phase
@@ -46,18 +45,19 @@ async def run_phases(session: Session) -> None:
         with closing(actors.nemesis):
             # A test of the first start may need the very first update, so it has its survey later.
             if not session.test.tests_first_start:
-                await survey(session, actors)
+                await probe_undisturbed_cluster(session, actors)
             await preload_keys(session, actors)
             session.note_beginning()
             # Scenarios and most profiles play short rounds. The block below is for tests that have none, or give up.
             is_tested = await try_rounds(session, actors, final_phase, first_start)
             if not is_tested:
                 await run_main_phase(session, actors)
-                await final_phase.run_lasting_faults()
-                await final_phase.heal_and_read()
-                await final_phase.run_closing_faults()
-                await final_phase.run_deferred_reads()
-                await final_phase.watch_restarted_nodes()
+                await final_phase.examine_under_lasting_faults()
+                await final_phase.heal()
+                await final_phase.examine()
+                await final_phase.restart_and_examine()
+                await final_phase.examine_deferred_keys()
+                await final_phase.examine_after_late_exits()
                 actors.nemesis.close()  # no late fault may disturb the checks
                 await final_phase.run_custom_checks()
                 await final_phase.run_closing_audit()

@@ -1,7 +1,7 @@
 """Write many keys before the first fault, so that pages split, logs are compacted and snapshots come in pieces.
 
-Each key gets one update, which is part of the history. The workload's own check thus judges all later reads: those of a
-sample after each round (`run.operations.sample`), and those of every key in the last final phase.
+Each key gets one update, which is part of the history. The workload's own check thus judges all later reads: the reads
+of a sample after each round (`run.operations.sample`), and the reads of every key at the end.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Key
 from splitbrain.harness.checks.coverage import describe_last_error
 from splitbrain.harness.checks.observations import Preload
-from splitbrain.harness.definition.revisions import REALISTIC_DATA
+from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import MAX_DRAWN_KEYS
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
-from splitbrain.harness.run.actors import Actors
+from splitbrain.harness.run.actors import Actors, create_subject
 from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.operations.sample import PreloadedKeys
 from splitbrain.harness.run.recovery.exits import start_after_expected_exits
@@ -53,20 +53,22 @@ async def preload_keys(session: Session, actors: Actors) -> None:
         return
 
     workload = session.audited_workload
-    if workload is None or not test.has_revision(REALISTIC_DATA):  # a stored test may have been edited
-        raise UsageError(f"preload: it needs a built-in workload, and revision {REALISTIC_DATA} or later")
-    successes = session.successes
+    if workload is None or not test.behaviour.preloads:  # a stored test may have been edited
+        revision = find_first_revision(lambda behaviour: behaviour.preloads)
+        raise UsageError(f"preload: it needs a built-in workload, and revision {revision} or later")
+    subject = create_subject(session, actors.driver, actors.workers)
+    successes = subject.successes
     first_index = len(session.recorder)
-    writer = _Writer(session, workload, NodeClients(session, actors.driver, actors.workers))
-    with session.probing():
+    writer = _Writer(session, workload, subject.clients)
+    with session.recorder.probing():
         await writer.run()
     events = session.recorder.peek(first_index)
-    preloaded = PreloadedKeys(workload, events, Random(f"{test.seed}/preload"))
+    preloaded = PreloadedKeys(workload, events, writer.acknowledged, Random(f"{test.seed}/preload"))
     written = len(writer.acknowledged)
-    session.preloaded = preloaded
+    session.keys.preloaded = preloaded
     session.observations.preloaded = Preload(preloaded.span, writer.acknowledged)
     workload.preloaded_keys = frozenset(workload.keys(events))
-    session.skip_used_keys()
+    session.keys.skip_used()
     if test.fail_fast:
         session.violation_watch.skip_new_events()
     # Under this load the leader may move back and forth, which would look as if all nodes took updates.
@@ -96,7 +98,7 @@ class _Writer:
         self._workload = workload
         self._clients = clients
         self._wanted = self._choose_key_count()
-        reserved = session.list_scripted_keys()
+        reserved = session.keys.list_scripted()
         self._keys = (key for key in count(self._choose_first_key()) if key not in reserved)
         self._pending = 0
         self._end_s = math.inf

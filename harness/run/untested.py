@@ -5,12 +5,13 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.audit import list_gaps
-from splitbrain.harness.checks.exercised import ACTIONS, DAMAGE_WARNING, PROFILE, list_warnings
+from splitbrain.harness.checks.exercised import ACTIONS, DAMAGE_WARNING, PROFILE, SILENT, list_warnings
+from splitbrain.harness.checks.findings import add_findings, merge_recovery_gaps, report_left_out
 from splitbrain.harness.checks.judge import Results, add_warnings
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.definition.profiles import ELECTIONS, MIX
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.gaps import derive_warnings
 from splitbrain.harness.nemesis.faults.data import REPLACED
 from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.faults.transfer import TransferFault
@@ -67,16 +68,14 @@ def list_cluster_warnings(results: Results, observations: RunObservations) -> di
     if _is_cut_short(observations):
         return {}
     warnings = {}
+    recoveries = observations.after_healing
+    findings = add_findings(recoveries)
     replaced = _list_nodes(results, REPLACED)
-    if refused := sorted({*observations.absent, *observations.impaired, *replaced}):
+    if refused := sorted({*findings.damaged, *replaced}):
         nodes = ", ".join(f"{node} (replaced)" if node in replaced else node for node in refused)
         warnings[DAMAGE_WARNING] = f"{nodes} did not recover from a loss of data; see {refused[0]}/node.log"
-    if observations.silent and results.faults:
-        nodes = ", ".join(observations.silent)
-        advice = "define `status` to tell a follower from a broken node"
-        warnings["silent"] = f"no client of {nodes} succeeded after the faults, so recovery is not confirmed; {advice}"
-    if observations.audit is not None and (gaps := list_gaps(observations.audit)):
-        warnings["audit"] = "; ".join(gaps)
+    gaps = [gap for gap in merge_recovery_gaps(recoveries) if results.faults or gap.topic != SILENT]
+    warnings |= derive_warnings([*report_left_out(recoveries), *gaps])
     if observations.has_unconfirmed_members:
         warnings["members"] = "no change of membership was confirmed; let the leader's `status` report `members`"
     return warnings

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
+from contextlib import closing
 from itertools import pairwise
 
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import History
+from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import count_overlaps, is_timeout_error
+from splitbrain.harness.checks.recovery import describe_failure
 from splitbrain.harness.clients.base import ANSWERS, Definite, Indefinite, Mismatch, Versioned, is_answer, is_mismatch
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.nodes.timeouts import describe_setting
@@ -141,37 +144,60 @@ async def check_versions(fixture: Fixture) -> str:
 
 
 async def check_concurrent_clients(fixture: Fixture) -> str:
-    """Run several clients on the same keys concurrently, and check their history as a run would.
+    """Run several clients on the same keys concurrently, and end and check that as a run would.
 
     Also fails if a coroutine blocks its event loop or too many calls fail. Stores `fixture.examples` for the `errors`
     step. Raises `StepSkipped` if the verdict is unknown or no two updates overlapped.
     """
     await fixture.mark_files()  # what a node writes only once, at its first requests, is no update
-    events = await fixture.run_concurrent_clients()
-    fixture.examples = {event.f: event for event in events if event.type == "invoke"}
-    blocking = await fixture.environment.call_adapter(find_blocking, fixture.system)
-    for method, seconds in blocking.methods.items():
-        problem = f"`{method}` is a coroutine that blocks its event loop for {seconds * 1e3:.0f} ms"
-        raise StepFailed(f"{problem}; await the slow call, or make it a plain method without `async`")
-    completions = [event for event in events if event.type != "invoke"]
-    errors = Counter(str(event.error) for event in completions if event.error and event.error not in ANSWERS)
-    for f, count in Counter(event.f for event in completions).items():
-        if not any(event.f == f and is_answer(event) for event in completions):
-            last_error = next((event.error for event in reversed(completions) if event.f == f), None)
-            raise StepFailed(f"none of {count} calls of `{f}` succeeded {_explain_concurrent_error(last_error)}")
-    if errors.total() > len(completions) * _MAX_ERROR_SHARE:
-        text, count = errors.most_common(1)[0]
-        raise StepFailed(f"{count} of {len(completions)} calls failed {_explain_concurrent_error(text)}")
+    with closing(fixture.competition) as competition:
+        await competition.run_workload()
+        concurrent = competition.events
+        fixture.examples = {event.f: event for event in concurrent if event.type == "invoke"}
+        await _require_no_blocking(fixture)
+        _require_answers(concurrent)
+        _require_few_errors(concurrent)
+        recovery = await competition.examine()
+
+    events = competition.events
     workload = fixture.test.new_workload()
     result = workload.check(History.of_events(events), Budget(seconds=_CHECK_BUDGET_S))
+    if recovery.findings.unserved_keys:  # name the method, if only the final operations call it
+        _require_answers([event for event in events if event.f not in fixture.examples])
     if result.verdict is Verdict.INVALID:
         raise StepFailed(f"the history is invalid even without faults: {result.reason}")
+    if failure := describe_failure(fixture.test, recovery, events):
+        raise StepFailed(f"a run would fail even without faults: {failure.reason}")
     if result.verdict is Verdict.UNKNOWN:
         raise StepSkipped(f"no verdict: {result.reason}")
     if not (overlaps := count_overlaps(events, workload.reads)[1]):
         raise StepSkipped(f"no two updates of the same {workload.unit} overlapped")
-    calls = f"{len(completions)} calls by {fixture.test.concurrency} concurrent clients"
+    calls = f"{sum(event.type == 'invoke' for event in events)} calls by {fixture.test.concurrency} concurrent clients"
     return f"{calls} form a valid history; {overlaps} pairs of updates overlapped"
+
+
+async def _require_no_blocking(fixture: Fixture) -> None:
+    blocking = await fixture.environment.call_adapter(find_blocking, fixture.system)
+    for method, seconds in blocking.methods.items():
+        problem = f"`{method}` is a coroutine that blocks its event loop for {seconds * 1e3:.0f} ms"
+        raise StepFailed(f"{problem}; await the slow call, or make it a plain method without `async`")
+
+
+def _require_answers(events: Sequence[Event]) -> None:
+    """Raise `StepFailed` unless each kind of operation among the events was answered at least once."""
+    completions = [event for event in events if event.type != "invoke"]
+    for f, count in Counter(event.f for event in completions).items():
+        if not any(event.f == f and is_answer(event) for event in completions):
+            last_error = next((event.error for event in reversed(completions) if event.f == f), None)
+            raise StepFailed(f"none of {count} calls of `{f}` succeeded {_explain_concurrent_error(last_error)}")
+
+
+def _require_few_errors(events: Sequence[Event]) -> None:
+    completions = [event for event in events if event.type != "invoke"]
+    errors = Counter(str(event.error) for event in completions if event.error and event.error not in ANSWERS)
+    if errors.total() > len(completions) * _MAX_ERROR_SHARE:
+        text, count = errors.most_common(1)[0]
+        raise StepFailed(f"{count} of {len(completions)} calls failed {_explain_concurrent_error(text)}")
 
 
 def _explain_concurrent_error(error: object) -> str:

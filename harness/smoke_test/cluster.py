@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
 from splitbrain.checkers.history import Event
@@ -16,6 +16,7 @@ from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nodes.timeouts import describe_setting
 from splitbrain.harness.run.operations.data import create_workload, get_padding
 from splitbrain.harness.smoke_test.adapter import DiagnosedClient, get_cause
+from splitbrain.harness.smoke_test.competition import Competition
 from splitbrain.harness.smoke_test.errors import StepFailed
 from splitbrain.harness.workloads.auditable import Auditable
 
@@ -31,21 +32,21 @@ _FIRST_KEY = 1_000_000
 class Fixture:
     """A cluster with one client per node, and the state that steps pass on to later steps.
 
-    `run_concurrent_clients` runs the workload briefly and returns its history.
+    `competition` runs the workload briefly.
     """
 
     def __init__(
         self,
         test: Test,
         cluster: Cluster,
-        compete: Callable[[], Awaitable[Sequence[Event]]],
+        competition: Competition,
         began_s: float,
     ) -> None:
         self.test = test
         self.cluster = cluster
         self.system = cluster.system
         self.environment = environment = cluster.environment
-        self.run_concurrent_clients = compete
+        self.competition = competition
         self.call_timeout_s = test.operation_timeout_s + _CALL_MARGIN_S
         self.workload = create_workload(test, self.system)
         self.padding = get_padding(self.workload)

@@ -11,24 +11,18 @@ from enum import StrEnum
 from typing import NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
-from splitbrain.checkers.history import Event
-from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.clients.wrapper import BrokenClients
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.environments.sim.programs.escapes import CannotSimulate
 from splitbrain.harness.errors import EnvironmentFailure, Interrupted, UsageError
-from splitbrain.harness.generator import TimeLimit
-from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
-from splitbrain.harness.run.actors import create_driver, create_workers
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.lifecycle import Teardown, abort_on_failure, start_nodes
-from splitbrain.harness.run.recovery.keys import FinalOperations
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.smoke_test import clients, data, members, nodes
 from splitbrain.harness.smoke_test.cluster import Fixture
+from splitbrain.harness.smoke_test.competition import Competition
 from splitbrain.harness.smoke_test.errors import NotApplicable, StepFailed, StepSkipped
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
@@ -93,15 +87,6 @@ STEPS = (
     Step("errors", clients.check_errors, ("start", "read", "write")),
 )
 
-_COMPETE_S = 1.5
-_MAX_COMPETE_S = 60.0
-_SLOW_CALLS_PER_CLIENT = 5
-"""With a longer operation timeout than the default, clients compete long enough for this many calls each."""
-_MIN_NODES_FOR_PACE = 3
-"""The workload is paced as for at least this many nodes, so that several clients write to the same key."""
-_FINAL_ATTEMPTS = 3
-"""How many operation timeouts are allowed for the final operations, on which the checks of some workloads depend."""
-
 
 class SmokeTest:
     """Runs the steps on a session's nodes, instead of the phases of a test, and reports each result immediately."""
@@ -123,7 +108,7 @@ class SmokeTest:
     async def _run_steps(self) -> None:
         """Run and record each step whose `calls` the workload makes, then close the clients."""
         session = self._session
-        fixture = Fixture(session.test, session.cluster, self._compete, self._began_s)
+        fixture = Fixture(session.test, session.cluster, Competition(session), self._began_s)
         called = {*WORKLOADS.find(session.test.workload).calls}
         try:
             for step in self._steps:
@@ -170,29 +155,6 @@ class SmokeTest:
             except StepFailed as ended:
                 return str(ended)
         return None
-
-    async def _compete(self) -> Sequence[Event]:
-        """Run the workload briefly with concurrent clients, then its final operations, and return the history."""
-        session = self._session
-        test = session.test
-        workers = create_workers(session)
-        driver = create_driver(session, workers)
-
-        pace = replace(session.pace, nodes=max(_MIN_NODES_FOR_PACE, len(test.nodes)))
-        added_s = _SLOW_CALLS_PER_CLIENT * max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
-        duration_s = min(_COMPETE_S + added_s, _MAX_COMPETE_S)
-        await driver.drive(TimeLimit(duration_s, session.workload.generator(pace)))
-
-        final_operations = FinalOperations(session, driver, first_event=0)
-        deadline_ns = session.environment.now_ns() + int(_FINAL_ATTEMPTS * test.operation_timeout_s * 1e9)
-        unserved = await final_operations.request_all_keys(deadline_ns)
-        if not unserved:
-            await final_operations.catch_up(test.recovery_limit_s, len(session.cluster.exits.seen))
-            if test.consistency == EVENTUAL:
-                await final_operations.read_converged(limit_s=None)
-        for worker in workers:
-            worker.close()
-        return session.recorder.events()
 
 
 def run_smoke_test(

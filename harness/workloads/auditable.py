@@ -1,4 +1,4 @@
-"""What a workload supplies so that a healed cluster can be audited (`run.recovery`): probes, and reads of whole keys."""
+"""What a workload supplies so that a healed cluster can be audited (`run.recovery`): probes, and reads of keys."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ class Probe(Protocol):
         """Pause before asking again for something that is on its way. Return False if it is time to give up."""
 
 
-class Stop(NamedTuple):
-    """A node on the tour of a key: a client's `thread` there, and a `value` that the key has never had."""
+class Turn(NamedTuple):
+    """A node's part in reading a key by updating it: a client's `thread`, and a `value` that the key never had."""
 
     perform: Perform
     thread: int
@@ -51,13 +51,13 @@ class Stop(NamedTuple):
 
 
 @runtime_checkable
-class Tours(Protocol):
+class ReadsByUpdating(Protocol):
     """A workload whose keys can only be looked at by updating them; see `run.recovery.updates`."""
 
     def build_warm_up(self, unused_key: int) -> Template:
         """Return an operation that does nothing to the key."""
 
-    async def run_tour(self, key: int, stops: Sequence[Stop]) -> None:
+    async def read_by_updating(self, key: int, turns: Sequence[Turn]) -> None:
         """Make each node give a reply that depends on its copy of the key. Raises `NoSuccess`."""
 
 

@@ -21,7 +21,7 @@ from splitbrain.harness.generator import Generator, Stagger, clients, operations
 from splitbrain.harness.generator.context import Template, Thread
 from splitbrain.harness.generator.interpreter import Completion
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.workloads.auditable import Auditable, NoSuccess, Probe, Stop
+from splitbrain.harness.workloads.auditable import Auditable, NoSuccess, Probe, Turn
 from splitbrain.harness.workloads.objects import ObjectWorkload
 from splitbrain.harness.workloads.pace import Pace
 from splitbrain.harness.workloads.retirement import KeyUse, retire_keys
@@ -56,12 +56,12 @@ class Lock(ObjectWorkload, Auditable):
     def build_warm_up(self, unused_key: int) -> Template:
         return Template("release", unused_key, _owner(0))
 
-    async def run_tour(self, key: int, stops: Sequence[Stop]) -> None:
+    async def read_by_updating(self, key: int, turns: Sequence[Turn]) -> None:
         """Try to acquire the lock at each node. One that has forgotten its holder or its token gives that away."""
-        for stop in stops:
+        for turn in turns:
             try:
                 for f in ("acquire", "release"):
-                    await stop.perform(Template(f, key, _owner(stop.thread)))
+                    await turn.perform(Template(f, key, _owner(turn.thread)))
             except NoSuccess as failure:
                 if not is_answer(failure.completion):
                     raise

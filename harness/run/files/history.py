@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -25,6 +26,8 @@ class HistoryFile:
     """
 
     def __init__(self, path: Path, digest: Digest | None = None) -> None:
+        self.probe_spans: list[range] = []
+        """The indexes of the events that were recorded within `probing`."""
         self._path = path
         self._file = path.open("wb", buffering=0)
         self._encode_lines = msgspec.json.Encoder().encode_lines
@@ -39,6 +42,15 @@ class HistoryFile:
 
     def __len__(self) -> int:
         return self._count
+
+    @contextmanager
+    def probing(self) -> Iterator[None]:
+        """Note that the operations within this block are probes, and do not come from the workload's generators."""
+        first_index = self._count
+        try:
+            yield
+        finally:
+            self.probe_spans.append(range(first_index, self._count))
 
     def record(self, event: Event) -> None:
         """Append the event and write it. Raises `EnvironmentFailure` as `flush` does."""

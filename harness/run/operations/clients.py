@@ -8,11 +8,12 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.checkers.history import Event
+from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator import Template
+from splitbrain.harness.nodes.runtime import Runtime
 from splitbrain.harness.run.operations.driver import Driver, Worker
-from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.auditable import NoSuccess
 
 T = TypeVar("T")
@@ -28,10 +29,10 @@ _RECONNECT_PERIOD = 3
 class NodeClients:
     """The client threads of a run, by node, for use while no generator runs."""
 
-    def __init__(self, session: Session, driver: Driver, workers: Sequence[Worker]) -> None:
-        self._test = session.test
-        self._runtime = session.environment
-        self._driver = driver
+    def __init__(self, test: Test, runtime: Runtime, driver: Driver, workers: Sequence[Worker]) -> None:
+        self.driver = driver
+        self._test = test
+        self._runtime = runtime
         self._workers = workers
         self._busy: set[int] = set()
         self._is_cancelled = False
@@ -52,7 +53,7 @@ class NodeClients:
             raise EnvironmentFailure("the run was interrupted")
         self._busy.add(thread)
         try:
-            completion = await self._driver.perform(thread, operation)
+            completion = await self.driver.perform(thread, operation)
         finally:
             self._busy.remove(thread)
         if completion.type != "ok":
@@ -63,9 +64,9 @@ class NodeClients:
         """Give a free thread a new client. The old one may be stuck on a connection from before the faults."""
         self._workers[thread].close()
 
-    def prepare_attempt(self, node: Node, attempt: int) -> None:
-        """Reconnect the node's thread if the attempt with this number, counted from 0, is due for that."""
-        if attempt % _RECONNECT_PERIOD == 1:
+    def prepare_try(self, node: Node, number: int) -> None:
+        """Reconnect the node's thread if the try with this number, counted from 0, is due for that."""
+        if number % _RECONNECT_PERIOD == 1:
             self.reconnect(self.find_thread(node))
 
     async def on_all(self, items: Sequence[T], action: Callable[[T], Awaitable[object]]) -> None:

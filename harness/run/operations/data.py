@@ -7,7 +7,7 @@ from collections.abc import Collection
 from splitbrain.harness.checks.exercised import DELETES, SIZES
 from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.clients.padding import Padding
-from splitbrain.harness.definition.revisions import CLOSING_AUDIT, REALISTIC_DATA
+from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.support import find_max_value_bytes
@@ -21,7 +21,7 @@ _REVISION_ADVICE = "use --nemesis explore, since other seeds of the simulated Ra
 def create_workload(test: Test, system: System) -> Workload:
     """Return a workload for the clients of one cluster. To check a history, `Test.new_workload` is enough."""
     workload = test.new_workload()
-    if not (workload.varies_data and test.has_revision(REALISTIC_DATA)):
+    if not (workload.varies_data and test.behaviour.varies_data):
         return workload
     if isinstance(workload, Deleting):
         workload.may_delete = bool(system.can_delete)
@@ -40,10 +40,10 @@ def list_data_warnings(test: Test, system: System, workload: Workload) -> dict[s
     """Return what the adapter offers, but the workload of a cluster could not test, by topic."""
     warnings = {}
     could_delete = isinstance(workload, Deleting) and workload.client_can_delete and system.can_delete
-    if could_delete and test.revision_number == CLOSING_AUDIT and test.simulates_programs:
+    if could_delete and test.behaviour.audit == "at the end" and test.simulates_programs:
         # That is the default of the pytest marker and of `simulate`, which learn of the deletes from this warning.
-        problem = f"the client can delete, but revision {CLOSING_AUDIT} has no deletes"
-        warnings[DELETES] = f"{problem}; set revision={REALISTIC_DATA}"
+        problem = f"the client can delete, but revision {test.revision_number} has no deletes"
+        warnings[DELETES] = f"{problem}; set revision={find_first_revision(lambda behaviour: behaviour.varies_data)}"
     padding = get_padding(workload)
     if padding is not None and (refusals := padding.describe_refused_sizes()):
         warnings[SIZES] = refusals
@@ -62,7 +62,7 @@ def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> d
 
 
 def _advise_on_deletes(test: Test, system: System, workload: Workload) -> str:
-    if not test.has_revision(REALISTIC_DATA):
+    if not test.behaviour.varies_data:
         return _REVISION_ADVICE
     if not system.can_delete:
         return "remove `can_delete` from the adapter or the Compose section"
@@ -71,7 +71,7 @@ def _advise_on_deletes(test: Test, system: System, workload: Workload) -> str:
 
 
 def _advise_on_sizes(test: Test, workload: Workload) -> str:
-    if not test.has_revision(REALISTIC_DATA):
+    if not test.behaviour.varies_data:
         return _REVISION_ADVICE
     advice = "set `max_value_bytes` in the adapter or the Compose section if the client can store strings"
     has_registers = isinstance(workload, Register) and workload.varies_data

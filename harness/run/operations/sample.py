@@ -5,7 +5,7 @@ A round sees only the events of its sample, so its cost does not depend on the n
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 from operator import attrgetter
 from random import Random
 
@@ -20,7 +20,8 @@ _KEYS_PER_SAMPLED_KEY = 10
 class PreloadedKeys:
     """The keys of the `events` of a preload, which are a contiguous part of the history."""
 
-    def __init__(self, workload: Auditable, events: Sequence[Event], random: Random) -> None:
+    def __init__(self, workload: Auditable, events: Sequence[Event], acknowledged: Set[Key], random: Random) -> None:
+        self.acknowledged = acknowledged
         self.span = range(events[0].index, events[-1].index + 1)
         """The indexes of these events."""
         self._workload = workload

@@ -1,1 +1,100 @@
-"""Find out whether a cluster has recovered."""
+"""Decide whether a cluster has recovered. `examine` returns a `Recovery`, which `checks.recovery` turns into a verdict.
+
+`_run_stages` has the stages in order. A stage is a function that gets the `Subject` and the `Attempt`, performs
+operations, and returns `Findings`. It assigns to nothing that it is given, and takes its time limits from the clock.
+To add a stage, write such a function in a module of this package, and call it in `_run_stages`.
+
+    subject      the cluster under examination, and the means to reach it
+    clock        all time limits
+    attempts     repeats the stages if a node exits meanwhile; `exits` notices that
+    clients      tells when the clients, and not the cluster, may be to blame
+    health       stages: the nodes' `status`, and the adapter's own probe
+    keys         stages: the workload's final operations, until some node has served each key
+    updates      stages: reads of keys that no operation shows without changing them, such as queues
+    probes       stage of the audit: each kind of operation must succeed again
+    replicas     stage of the audit: every key is read through every node
+    convergence  stage of the audit: the final reads of an eventually consistent system
+    unaudited    the stages that stand in for an audit, for custom workloads and early revisions
+    lasting      the shorter examination of a cluster whose lasting faults are still active
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from splitbrain.harness.checks.audit import list_read_keys, summarize_audit
+from splitbrain.harness.checks.findings import Findings, Recovery, add_findings, report_problem
+from splitbrain.harness.run.recovery import convergence, health, keys, probes, unaudited, updates
+from splitbrain.harness.run.recovery.attempts import Attempt, repeat_after_exits
+from splitbrain.harness.run.recovery.clock import RecoveryClock
+from splitbrain.harness.run.recovery.replicas import ReplicaReads
+from splitbrain.harness.run.recovery.subject import Healing, Subject
+
+
+async def examine(subject: Subject, healing: Healing, earlier: Sequence[Recovery], wants_audit: bool) -> Recovery:
+    """Find out whether the healed cluster has recovered, and note in its ledger why a failure may not be its fault.
+
+    `earlier` are the examinations of the healed cluster so far. Raises `EnvironmentFailure` if a machine is lost.
+    """
+    cluster = subject.cluster
+    clock = RecoveryClock(subject, healing.needs_whole_timeout)
+    first_index = len(subject.recorder)
+    # While a fault is active, a node has every reason to refuse or to lag.
+    has_audit = wants_audit and subject.audited_workload is not None and not healing.has_unhealed_fault
+
+    run_stages = partial(_run_stages, subject, has_audit)
+    findings = await repeat_after_exits(subject, clock, run_stages, add_findings(earlier), has_audit)
+    if not has_audit:
+        findings += unaudited.report_missing_audit(subject)
+    if not has_audit and not findings.failures:
+        findings += await health.run_adapter_probe(subject, clock)
+    if findings.failures or findings.lag:
+        await cluster.observe(())  # raises if a machine is lost, which is not the cluster's fault
+        cluster.ledger.doubt_recovery(cluster.damaged.find_obstacle(), clock.began_ns)
+    return _summarize(subject, findings + report_problem(healing.problem), first_index)
+
+
+async def _run_stages(subject: Subject, has_audit: bool, attempt: Attempt) -> Findings:
+    """Run the stages once. A stage that would only repeat an earlier failure is left out."""
+    findings = await health.wait_until_healthy(subject, attempt)
+    await attempt.begin_reads(is_healthy=not findings.failures)
+
+    answering = await updates.warm_up(subject)
+    if not findings.failures:
+        attempt.keep(await updates.read_by_updating(subject, attempt, answering))
+    findings += await keys.request_all_keys(subject, attempt)
+    if not findings.failures and not has_audit:
+        findings += await unaudited.call_roll(subject, attempt)
+    if findings.failures:
+        return findings
+
+    await keys.let_reads_catch_up(subject, attempt)
+    if not has_audit:
+        await unaudited.read_converged(subject, attempt)
+        return findings
+
+    # The adapter's probe comes before ours, since baselines know its signatures.
+    findings += await health.run_adapter_probe(subject, attempt.clock)
+    if not findings.failures:
+        findings += await probes.probe_after_faults(subject, attempt)
+    replicas = ReplicaReads(subject, attempt)
+    findings += await replicas.read_through_every_node(has_failed=bool(findings.failures))
+    findings += await convergence.read_converged(subject, attempt, replicas, findings)
+    return findings + replicas.compare()
+
+
+def _summarize(subject: Subject, findings: Findings, first_index: int) -> Recovery:
+    """Return the findings together with what the clients have looked at since that event of the history."""
+    events = subject.recorder.peek(first_index)
+    preloaded = subject.keys.preloaded
+    read_preloaded = 0
+    if preloaded is not None and subject.audited_workload is not None:
+        read = {key for event in events for key in list_read_keys(subject.audited_workload, event)}
+        read_preloaded = len(read & preloaded.acknowledged)
+    return Recovery(
+        findings=findings,
+        round_number=subject.keys.round_number,
+        audit=summarize_audit(subject.test, subject.workload, events),
+        read_preloaded=read_preloaded,
+    )

@@ -1,15 +1,17 @@
-"""Notice the nodes that exit during the final phase, and start those whose exit must not end the run."""
+"""Notice the nodes that exit during an examination, and start those whose exit must not end the run."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 from splitbrain.harness.checks.exit_policy import ExitPolicy, excuse_exit
+from splitbrain.harness.checks.findings import Findings, report_problem
 from splitbrain.harness.checks.wanted import is_wanted_exit
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Node
+from splitbrain.harness.systems.base import Problem
 
 
 async def start_after_expected_exits(cluster: Cluster) -> None:
@@ -46,8 +48,16 @@ def _list_expected(cluster: Cluster) -> list[Node]:
     return [node for node, last in last_exits.items() if is_expected(last)]
 
 
+async def report_exits(cluster: Cluster, nodes: Sequence[Node]) -> Findings:
+    """Return the failure of these nodes, if there are any, to stay up during an examination."""
+    if not nodes:
+        return Findings()
+    label = "exited during the final reads, and last printed"
+    return report_problem(Problem.combine(await cluster.describe_last_output(nodes, label)))
+
+
 class ExitWatch:
-    """Tells whether an exit has interrupted the final reads, which then have to begin again.
+    """A watch for exits that interrupt the reads of an examination, which then have to begin again.
 
     A node that is expected to exit regularly may never stay up for a whole audit. So once the watch `supervises`, it
     starts such a node itself, gives the cluster `limit_s` to become healthy, and lets the reads continue.
@@ -61,7 +71,7 @@ class ExitWatch:
         self._is_interrupted = False
 
     async def begin_attempt(self) -> int:
-        """Note that the final reads begin, and return the number of exits so far."""
+        """Note that the reads begin, and return the number of exits so far."""
         await self.poll()
         self._is_interrupted = False
         return len(self._cluster.exits.seen)
@@ -72,7 +82,7 @@ class ExitWatch:
         if not cluster.environment.policy.watches_exits:
             return []
         await cluster.exits.poll()
-        if self.supervises and not self._is_interrupted and self.are_expected(self.list_exited(count)):
+        if self.supervises and not self._is_interrupted and self._are_expected(self.list_exited(count)):
             seen_count = len(cluster.exits.seen)
             await start_after_expected_exits(cluster)
             if await cluster.wait_healthy(self._limit_s) is None:
@@ -89,6 +99,11 @@ class ExitWatch:
         exited = {node_exit.node for node_exit in exits}
         return [node for node in self._cluster.list_required() if node in exited]
 
-    def are_expected(self, exited: Sequence[Node]) -> bool:
+    def can_supervise(self, exited: Sequence[Node], since_ns: int) -> bool:
+        """Return whether the nodes may have exited only because an audit takes long: as expected, and after serving."""
+        have_served = all(self._cluster.served_ns.get(node, -1) >= since_ns for node in exited)
+        return not self.supervises and have_served and self._are_expected(exited)
+
+    def _are_expected(self, exited: Sequence[Node]) -> bool:
         """Return whether there are such nodes, and the adapter expects the last exit of each."""
         return bool(exited) and set(exited).issubset(_list_expected(self._cluster))

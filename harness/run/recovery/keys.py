@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event, Key
 from splitbrain.checkers.models.properties import FINAL_READ
+from splitbrain.harness.checks.findings import Findings, report_unserved
 from splitbrain.harness.cluster.ledger import RECOVERY
 from splitbrain.harness.environments.base import Node
 from splitbrain.harness.generator import (
@@ -29,17 +30,15 @@ from splitbrain.harness.generator import (
 from splitbrain.harness.generator.combinators import OnThreads, Step
 from splitbrain.harness.generator.context import PENDING, Context
 from splitbrain.harness.nemesis.history import recorded_faults
-from splitbrain.harness.run.operations.driver import Driver
+from splitbrain.harness.run.recovery.attempts import Attempt
+from splitbrain.harness.run.recovery.clock import ONE_ATTEMPT
 from splitbrain.harness.run.recovery.exits import ExitWatch
-from splitbrain.harness.run.session import Session
+from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.workloads.base import CatchesUp
 from splitbrain.harness.workloads.pace import Pace
 
 _MIN_RETRY_INTERVAL_S = 0.1
 """The minimum time between attempts to read unserved keys. Without it, a cluster that refuses at once is flooded."""
-
-ONE_ATTEMPT = 0
-"""A deadline that has passed already, so that operations are tried once and not retried."""
 
 _SILENT_TIMEOUTS = 3
 """An attempt on many keys ends once no client has had an answer for this many operation timeouts."""
@@ -48,22 +47,39 @@ _MIN_FRUITLESS_ATTEMPTS = 6
 """How often the keys that are left are retried even after the deadline, if the cluster answers at all."""
 
 
-class FinalOperations:
-    """The final operations on the keys that the history has from `first_event` on, or else on those of the round."""
+async def request_all_keys(subject: Subject, attempt: Attempt) -> Findings:
+    """Run the final operations until some node has served each key. They are retried, since the leader may change."""
+    unserved = await FinalOperations.of_attempt(subject, attempt).request_all_keys(attempt.clock.keys_deadline_ns)
+    return report_unserved(unserved) + Findings(end_ns=subject.now_ns())
 
-    def __init__(
-        self, session: Session, driver: Driver, first_event: int | None = None, exits: ExitWatch | None = None
-    ) -> None:
-        self.exits = exits or ExitWatch(session.cluster, session.test.recovery_limit_s)
-        self._session = session
-        self._driver = driver
-        self._test = session.test
-        self._cluster = session.cluster
-        self._recorder = session.recorder
-        self._workload = session.workload
-        self._pace = session.pace
-        self._first_event = first_event
-        self._began_ns = self._now_ns()
+
+async def let_reads_catch_up(subject: Subject, attempt: Attempt) -> None:
+    """Repeat the reads that may lag. The check of the history judges them, so this stage has no findings."""
+    if not subject.is_eventual:
+        await FinalOperations.of_attempt(subject, attempt).catch_up(attempt.clock.timeout_s, attempt.exit_count)
+
+
+class FinalOperations:
+    """The final operations on the keys in the subject's scope, or on those that the history has from `first_index` on.
+
+    Retries prefer the nodes that have answered since `began_ns`.
+    """
+
+    def __init__(self, subject: Subject, exits: ExitWatch, began_ns: int, first_index: int | None = None) -> None:
+        self._subject = subject
+        self._exits = exits
+        self._began_ns = began_ns
+        self._first_index = first_index
+        self._driver = subject.clients.driver
+        self._test = subject.test
+        self._cluster = subject.cluster
+        self._recorder = subject.recorder
+        self._workload = subject.workload
+        self._is_patient = subject.audited_workload is not None and subject.test.behaviour.patient_final_reads
+
+    @classmethod
+    def of_attempt(cls, subject: Subject, attempt: Attempt) -> FinalOperations:
+        return cls(subject, attempt.exits, attempt.clock.began_ns)
 
     async def request_all_keys(self, deadline_ns: int) -> Sequence[Key]:
         """Run the final operations on every key, until the deadline or a node's exit. Return the unserved keys."""
@@ -73,7 +89,7 @@ class FinalOperations:
         keys = self.list_keys()
         first_index = len(recorder)
         unserved: Sequence[Key] = keys
-        choices = self._choose_threads_by_answers() if self._pace.retires_keys else self._choose_threads()
+        choices = self._choose_threads_by_answers() if self._is_patient else self._choose_threads()
         fruitless = 0
         while unserved:
             began_ns = self._now_ns()
@@ -83,15 +99,15 @@ class FinalOperations:
             fruitless = fruitless + 1 if len(unserved) >= len(asked) else 0
 
             is_over = self._now_ns() >= deadline_ns and not self._deserves_more_time(deadline_ns, fruitless)
-            if is_over or (unserved and await self.exits.poll(exit_count)):
+            if is_over or (unserved and await self._exits.poll(exit_count)):
                 return workload.starved(keys, recorder.events(first_index))
-            if unserved and (fruitless or not self._pace.retires_keys):
+            if unserved and (fruitless or not self._is_patient):
                 await self.pause_since(began_ns)
         return unserved
 
     def _deserves_more_time(self, deadline_ns: int, fruitless: int) -> bool:
         """Return whether to continue after the deadline. The cluster is not to blame if many keys take long."""
-        if not self._pace.retires_keys or deadline_ns == ONE_ATTEMPT:
+        if not self._is_patient or deadline_ns == ONE_ATTEMPT:
             return False
         return fruitless < _MIN_FRUITLESS_ATTEMPTS and bool(self._list_answering_nodes())
 
@@ -118,7 +134,7 @@ class FinalOperations:
     async def request(self, keys: Sequence[Key], threads: Collection[int] | None) -> None:
         """Run the final operations on these keys once, on these threads or on all."""
         generator = self._workload.final_generator(keys, self._build_pace())
-        if self._pace.retires_keys:
+        if self._is_patient:
             generator = Until(partial(self._has_fallen_silent, self._now_ns()), generator)
         await self._driver.drive(generator if threads is None else _restrict(generator, threads))
 
@@ -132,29 +148,29 @@ class FinalOperations:
         cluster = self._cluster
         if not isinstance(workload, CatchesUp):
             return
-        if any(fault.undo_error for fault in recorded_faults(self._session.list_active_events())):
+        if any(fault.undo_error for fault in recorded_faults(self._subject.keys.list_active_events())):
             return
 
         def has_exit() -> bool:
-            return bool(self.exits.list_exited(exit_count))
+            return bool(self._exits.list_exited(exit_count))
 
         present = set(self._test.client_nodes).difference(cluster.damaged.absent)
         generator = workload.catch_up_generator(self._build_pace(), limit_s)
         await self._driver.drive(Until(has_exit, _restrict(generator, self._test.list_threads(present))))
 
-    async def read_converged(self, limit_s: float | None) -> set[Key]:
+    async def read_converged(self, convergence_s: float, limit_s: float | None) -> set[Key]:
         """Give an eventually consistent system its time to converge, and then let every client read every key.
 
         One answer suffices for a preloaded key, and after `limit_s` for any. Returns the keys that a node has missed.
         """
         keys = self.list_keys()
         first_index = len(self._recorder)
-        audited = self._session.audited_workload
+        audited = self._subject.audited_workload
         preloaded = () if audited is None else audited.preloaded_keys
         reads: Generator = EachProcess(_generate_final_reads([key for key in keys if key not in preloaded]))
         if limit_s is not None:
             reads = TimeLimit(limit_s, reads)
-        await self._driver.drive(clients(After(self._cluster.system.convergence_s, reads)))
+        await self._driver.drive(clients(After(convergence_s, reads)))
 
         events = [event for event in self._recorder.peek(first_index) if event.f == FINAL_READ]
         asked = {(event.key, self._test.find_node(event.process)) for event in events}
@@ -175,17 +191,17 @@ class FinalOperations:
         return self._workload.keys(self._list_events())
 
     def _list_events(self) -> list[Event]:
-        if self._first_event is None:
-            return self._session.list_audited_events()
-        return self._recorder.peek(self._first_event)
+        if self._first_index is None:
+            return self._subject.keys.list_events()
+        return self._recorder.peek(self._first_index)
 
     async def pause_since(self, began_ns: int) -> None:
         if (early_ns := began_ns + int(_MIN_RETRY_INTERVAL_S * 1e9) - self._now_ns()) > 0:
             await self._cluster.environment.sleep(early_ns / 1e9)
 
     def _build_pace(self) -> Pace:
-        rate = math.inf if self._pace.retires_keys else self._pace.rate
-        return replace(self._pace, rate=rate, events=self._list_events())
+        pace = self._subject.pace
+        return replace(pace, rate=math.inf if self._is_patient else pace.rate, events=self._list_events())
 
     def _now_ns(self) -> int:
         return self._cluster.environment.now_ns()

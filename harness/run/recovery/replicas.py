@@ -7,55 +7,44 @@ caught up in time, and whether one that has served every key still does.
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, count
 
-from splitbrain.checkers.history import Event, Key
+from splitbrain.checkers.history import Key
 from splitbrain.checkers.history.display import format_key, format_value, format_values
-from splitbrain.checkers.models.properties import EVENTUAL
 from splitbrain.harness.checks.coverage import describe_last_error
-from splitbrain.harness.checks.liveness import AuditProblem
-from splitbrain.harness.checks.observations import Lag
+from splitbrain.harness.checks.findings import FailedAudit, Findings, Lag, report_unconfirmed
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.operations.clients import NodeClients
-from splitbrain.harness.run.session import Session
+from splitbrain.harness.run.recovery.attempts import Attempt
+from splitbrain.harness.run.recovery.clock import Timer
+from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.safety.escape import short
-from splitbrain.harness.systems.base import Problem
-from splitbrain.harness.workloads.auditable import Auditable, Missing, NoSuccess
+from splitbrain.harness.workloads.auditable import Missing, NoSuccess
 
 _MAX_THREADS_PER_NODE = 4
 
 _MAX_REFUSED_KEYS = 20
 """A node that has refused this many keys, and served none, counts as a follower that serves no reads."""
 
-_LATE_ATTEMPTS = 5
+_LATE_TRIES = 5
 """How often a key is read after the recovery timeout. Other keys may have used up the time."""
 
 
 class ReplicaReads:
-    """The reads of the keys of these `events` through these `nodes`, and what they have shown."""
+    """The reads of the keys in the subject's scope through each node, and the answers that they have had."""
 
-    def __init__(
-        self,
-        session: Session,
-        workload: Auditable,
-        clients: NodeClients,
-        nodes: Sequence[Node],
-        events: Sequence[Event],
-    ) -> None:
-        self.left_out: set[Key] = set()
-        """The keys for which some node had no time."""
-        self.lag: Lag | None = None
-        self.problem: Problem | None = None
-        self._session = session
+    def __init__(self, subject: Subject, attempt: Attempt) -> None:
+        workload = subject.audited
+        self._subject = subject
+        self._attempt = attempt
         self._workload = workload
-        self._clients = clients
-        self._nodes = nodes
-        self._events = events
-        self._keys = sorted(workload.keys(events), key=lambda key: (type(key).__name__, key))
-        self._find_missing = workload.expect_updates(events)
-        self._required = [node for node in session.cluster.list_required() if node in nodes]
+        self._clients = subject.clients
+        self._nodes = attempt.present_nodes
+        self._events = subject.keys.list_events()
+        self._keys = sorted(workload.keys(self._events), key=lambda key: (type(key).__name__, key))
+        self._find_missing = workload.expect_updates(self._events)
+        self._required = [node for node in subject.cluster.list_required() if node in self._nodes]
         self._states = defaultdict[Key, dict[Node, object]](dict)
         """The last answer of each node."""
         self._errors = defaultdict[Key, dict[Node, str]](dict)
@@ -63,39 +52,55 @@ class ReplicaReads:
         self._serving: set[Node] = set()
         self._behind: set[Node] = set()
         """The nodes that still lag, but are not to blame."""
-        self.limit_s = session.test.recovery_limit_s
-        if session.test.consistency == EVENTUAL:
-            self.limit_s = max(self.limit_s, session.system.convergence_s)
+        self._left_out: set[Key] = set()
+        self._lag: Lag | None = None
+        self._failure: FailedAudit | None = None
 
-    async def read_all(self, serving: Sequence[Node]) -> None:
-        """Ask each node for each key, for at most the recovery timeout. The `serving` nodes have answered already."""
-        self._serving.update(serving)
-        await self._clients.on_all(self._nodes, self._read_through)
+    async def read_through_every_node(self, has_failed: bool) -> Findings:
+        """Read every key through every node, unless that would change the key.
 
-    async def settle(self, requires_answers: bool, has_exit: Callable[[], Awaitable[bool]]) -> None:
-        """Repeat the reads that lag and, with `requires_answers`, those that failed, until the recovery timeout."""
-        began_s = self._clients.now_s()
+        Reads that lag are repeated. So are reads that fail, if every node has served any key before, and no earlier
+        stage `has_failed`.
+        """
+        subject = self._subject
+        read_kind = self._workload.read_kind
+        if read_kind is not None:
+            self._serving.update(subject.successes.list_nodes(read_kind, self._attempt.first_index))
+            await self._clients.on_all(self._nodes, self._read_through)
+            await self._settle(requires_answers=subject.successes.is_replicated and not has_failed)
+        findings = Findings(
+            failures=() if self._failure is None else (self._failure,),
+            lag=self._lag,
+            left_out=frozenset(self._left_out),
+            end_ns=subject.now_ns(),
+        )
+        return findings + self._report_unconfirmed()
+
+    async def _settle(self, requires_answers: bool) -> None:
+        """Repeat the reads that lag and, with `requires_answers`, the reads that failed, until the recovery timeout."""
+        timer = self._attempt.clock.start_replica_timer()
         for key in self._keys:
             if self._find_missing is not None and not self._states[key]:
                 await self._read_anywhere(key, self._nodes)  # or an earlier read that lags would be the last
-            if not await self._settle_key(key, began_s, requires_answers and self.problem is None, has_exit):
+            if not await self._settle_key(key, timer, requires_answers and self._failure is None):
                 return
             if lagging := self._find_lagging(key):  # these nodes are excused, or have stopped answering
                 self._behind.update(lagging)
                 await self._read_anywhere(key, [node for node in self._states[key] if node not in lagging])
 
-    def list_unconfirmed(self) -> list[str]:
-        """Return what may be damage, although the rules allow it."""
-        gaps = []
-        if self._behind:
-            gaps.append(f"{', '.join(sorted(self._behind))} had not caught up, but did not have to serve")
-        if self.problem is not None:
-            return gaps
+    def _report_unconfirmed(self) -> Findings:
+        """Report what may be damage, although the rules allow it."""
+        findings = Findings()
+        if behind := ", ".join(sorted(self._behind)):
+            findings += report_unconfirmed(f"{behind} had not caught up, but did not have to serve")
+        if self._failure is not None:
+            return findings
         for node in sorted(self._serving):
             if keys := self._list_abandoned_keys(node):
+                problem = f"{node} did not read {len(keys)} of the keys that it had served before"
                 example = f"{self._name(keys[0])} ({short(self._errors[keys[0]][node])})"
-                gaps.append(f"{node} did not read {len(keys)} of the keys that it had served before, such as {example}")
-        return gaps
+                findings += report_unconfirmed(f"{problem}, such as {example}")
+        return findings
 
     def _list_abandoned_keys(self, node: Node) -> list[Key]:
         """Return the keys that the node has served, and now refuses. They are damaged, unless a shard has moved."""
@@ -104,18 +109,18 @@ class ReplicaReads:
             return []
         served: set[Key] = set()
         for event in self._events:
-            if event.type == "ok" and self._session.test.find_node(event.process) == node:
+            if event.type == "ok" and self._subject.test.find_node(event.process) == node:
                 served.update(self._workload.find_keys(event))
         return [key for key in refused if key in served]
 
-    def describe_difference(self) -> str | None:
-        """Return which nodes have what, for the earliest key on which they differ."""
+    def compare(self) -> Findings:
+        """Report which nodes have what, for the earliest key on which they differ."""
         for key in self._keys:
             states = self._states[key]
             contents = {node: self._workload.extract_content(states[node]) for node in self._nodes if node in states}
             if difference := describe_contents(contents):
-                return f"The replicas differ on {self._name(key)}: {difference}."
-        return None
+                return Findings(replica_difference=f"The replicas differ on {self._name(key)}: {difference}.")
+        return Findings()
 
     def list_answers(self) -> Iterator[tuple[Node, Key, object]]:
         """Yield the last answer of each node for each key."""
@@ -149,18 +154,18 @@ class ReplicaReads:
 
     async def _read_through(self, node: Node) -> None:
         clients = self._clients
-        began_s = clients.now_s()
+        timer = self._attempt.clock.start_replica_timer()
         # Faults harm the newest keys, and compaction the oldest. So a lack of time leaves out those in between.
         remaining = deque(_alternate_ends(self._keys))
         refused: list[Key] = []
 
         def is_silent() -> bool:
-            has_timed_out = clients.now_s() - began_s >= self._session.test.operation_timeout_s
+            has_timed_out = timer.elapsed_s >= self._subject.test.operation_timeout_s
             return node not in self._serving and bool(refused) and (has_timed_out or len(refused) >= _MAX_REFUSED_KEYS)
 
         async def read_on(thread: int) -> None:
             has_reconnected = False
-            while remaining and not is_silent() and clients.now_s() - began_s < self.limit_s:
+            while remaining and not is_silent() and not timer.has_expired:
                 key = remaining.popleft()
                 if await self._read(key, thread):
                     continue
@@ -173,46 +178,44 @@ class ReplicaReads:
 
         await clients.on_all(clients.list_threads(node)[:_MAX_THREADS_PER_NODE], read_on)
         if not is_silent():
-            self.left_out.update(remaining)
+            self._left_out.update(remaining)
 
     # -- retries
 
-    async def _settle_key(
-        self, key: Key, began_s: float, requires_answers: bool, has_exit: Callable[[], Awaitable[bool]]
-    ) -> bool:
+    async def _settle_key(self, key: Key, timer: Timer, requires_answers: bool) -> bool:
         """Read the key again where that is needed. Return False if there is no point in going on to other keys."""
         clients = self._clients
         key_began_s = clients.now_s()
         unsettled: list[Node] = []
-        late_attempts = 0
+        late_tries = 0
         late_answers: set[Node] = set()
-        for attempt in count():
+        for number in count():
             previous = unsettled
             unsettled = self._list_unsettled(key, requires_answers)
             if not unsettled:
                 return True
             if unsettled != previous:  # the last read of the key must come from a node that is at fault
-                late_attempts = 0
+                late_tries = 0
                 late_answers.clear()
-            if late_attempts == _LATE_ATTEMPTS:
+            if late_tries == _LATE_TRIES:
                 break
 
-            is_late = clients.now_s() - began_s >= self.limit_s
-            if attempt > 0:
-                if await has_exit():
+            is_late = timer.has_expired
+            if number > 0:
+                if await self._attempt.is_interrupted():
                     return False
                 await clients.back_off(clients.now_s() if is_late else key_began_s)
-            late_attempts += is_late
+            late_tries += is_late
             for node in unsettled:
-                clients.prepare_attempt(node, attempt)
+                clients.prepare_try(node, number)
                 if await self._read(key, clients.find_thread(node)) and is_late:
                     late_answers.add(node)
 
         if late_answers:
             self._record_lag(key, [node for node in unsettled if node in late_answers])
-            return self.lag is not None and not self.lag.is_certain
+            return self._lag is not None and not self._lag.is_certain
         if requires_answers:
-            self.problem = self._describe_unserved(key, unsettled)
+            self._failure = self._describe_unserved(key, unsettled)
         self._required = [node for node in self._required if node not in unsettled]
         return True
 
@@ -232,15 +235,15 @@ class ReplicaReads:
         missing = lagging[nodes[0]]
         # Whichever update is the last, replicas that still disagree have not converged.
         is_certain = missing.is_certain or len(lagging) < len(self._states[key])
-        if self.lag is None or is_certain:
+        if self._lag is None or is_certain:
             alike = ", ".join(node for node in nodes if lagging[node] == missing)
             message = f"acknowledged data is missing: at {alike}, {self._name(key)} still lacks {missing.description}"
-            self.lag = Lag(short(message, 300), is_certain, self._workload.checks_last_read)
+            self._lag = Lag(short(message, 300), is_certain, self._workload.checks_last_read)
 
-    def _describe_unserved(self, key: Key, nodes: Sequence[Node]) -> Problem:
-        last_error = describe_last_error(short(self._errors[key][nodes[0]]), self._session.test.operation_timeout_s)
+    def _describe_unserved(self, key: Key, nodes: Sequence[Node]) -> FailedAudit:
+        last_error = describe_last_error(short(self._errors[key][nodes[0]]), self._subject.test.operation_timeout_s)
         message = f"{', '.join(nodes)} cannot read {self._name(key)}, although all nodes read any key before"
-        return AuditProblem(f"{message}; {last_error}", "a node no longer serves a key")
+        return FailedAudit(f"{message}; {last_error}", "a node no longer serves a key")
 
     # -- single reads
 
@@ -251,7 +254,7 @@ class ReplicaReads:
 
     async def _read(self, key: Key, thread: int) -> bool:
         """Note what the thread's node says about the key. Return whether it has answered."""
-        node = self._session.test.find_node(thread)
+        node = self._subject.test.find_node(thread)
         states = self._states[key]
         perform = partial(self._clients.perform, thread)
         try:

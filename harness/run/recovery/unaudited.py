@@ -1,4 +1,7 @@
-"""Ask each node for some answer. For custom workloads and older revisions, this stands in for an audit."""
+"""The stages that stand in for an audit, for custom workloads and early revisions. They get no new features.
+
+A *roll call* asks each node for some answer, instead of probing each kind of operation and reading every replica.
+"""
 
 from __future__ import annotations
 
@@ -6,50 +9,96 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from itertools import pairwise, takewhile
 
-from splitbrain.checkers.history import NEMESIS, Event
+from splitbrain.checkers.history import NEMESIS, Event, Key
+from splitbrain.checkers.result import Verdict
+from splitbrain.harness import generator
 from splitbrain.harness.checks.coverage import find_last_error
+from splitbrain.harness.checks.findings import Findings, report_problem, report_unconfirmed
 from splitbrain.harness.checks.liveness import DEAF_NODE_RULE
 from splitbrain.harness.clients.base import is_answer
 from splitbrain.harness.environments.base import Node
-from splitbrain.harness.run.operations.driver import Worker
+from splitbrain.harness.generator import EachProcess, Template
+from splitbrain.harness.run.recovery.attempts import Attempt
+from splitbrain.harness.run.recovery.convergence import predict_verdict
 from splitbrain.harness.run.recovery.keys import FinalOperations
-from splitbrain.harness.run.session import Session
+from splitbrain.harness.run.recovery.subject import Subject
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.base import Problem
 
-
-def list_silent_nodes(session: Session, since_ns: int) -> list[Node]:
-    """Return the nodes that have answered no client since then, and of which only an open port says that they work."""
-    cluster = session.cluster
-    if cluster.has_status:
-        return []
-    client_nodes = session.test.client_nodes
-    asked = [node for node in client_nodes if not cluster.ledger.is_down(node)]
-    silent = {node for node in asked if cluster.served_ns.get(node, -1) < since_ns}
-    never_asked = {down.node for down in cluster.ledger.downtime}.difference(client_nodes)
-    return sorted((silent | never_asked).difference(session.observations.absent))
+_NOT_AUDITED = (
+    "the custom workload takes no part in audits, so it is not confirmed that every kind of operation succeeds again, "
+    "or that every node has every key"
+)
 
 
-class RollCall:
-    """The roll call of one final phase."""
+def report_missing_audit(subject: Subject) -> Findings:
+    """Report a gap if the test has audits, but its workload cannot take part."""
+    is_missing = subject.test.behaviour.audit != "never" and subject.audited_workload is None
+    return report_unconfirmed(_NOT_AUDITED) if is_missing else Findings()
 
-    def __init__(self, session: Session, operations: FinalOperations, workers: Sequence[Worker]) -> None:
-        self._operations = operations
-        self._workers = workers
-        self._test = session.test
-        self._cluster = session.cluster
-        self._recorder = session.recorder
-        self._observations = session.observations
-        self._workload = session.workload
 
-    async def ask_every_node(self, since_ns: int, deadline_ns: int, exit_count: int) -> Problem | None:
+async def call_roll(subject: Subject, attempt: Attempt) -> Findings:
+    """Report the nodes that have answered clients before the faults, and no longer do."""
+    if not subject.cluster.environment.policy.watches_exits:
+        return Findings()
+    return report_problem(await _RollCall(subject, attempt).ask_every_node())
+
+
+async def read_converged(subject: Subject, attempt: Attempt) -> None:
+    """Run the final reads of an eventually consistent system, unless they can be left to the last examination."""
+    if not subject.is_eventual:
+        return
+    operations = FinalOperations.of_attempt(subject, attempt)
+    is_custom = subject.audited_workload is None
+    may_defer = is_custom and subject.shortens_convergence and not subject.keys.has_all_keys
+    if not (may_defer and await _converges_early(subject, attempt, operations.list_keys())):
+        await operations.read_converged(attempt.clock.convergence_s, limit_s=None)
+
+
+async def _converges_early(subject: Subject, attempt: Attempt, keys: Sequence[Key]) -> bool:
+    """Let every client read the keys until that would pass, for up to `convergence_s`.
+
+    Returns whether the final reads can be left to the last examination.
+    """
+    invocations = (event for event in subject.keys.list_events() if event.type == "invoke")
+    if not any(event.f == "read" and event.value is None for event in invocations):
+        return False  # the workload may know only `final-read`
+
+    timer = attempt.clock.start_convergence_timer()
+    while True:
+        first_index = len(subject.recorder)
+        reads = generator.operations(Template("read", key) for key in keys)
+        await subject.clients.driver.drive(generator.clients(EachProcess(reads)))
+        answers = [(event.key, event.value) for event in subject.recorder.peek(first_index) if event.type == "ok"]
+        if predict_verdict(subject, set(keys), answers) is Verdict.VALID:
+            # A custom check may treat all updates as lost if there is no final read.
+            return predict_verdict(subject, set(keys), answers=[]) in (Verdict.VALID, Verdict.UNKNOWN)
+        if timer.has_expired:
+            return False
+        await subject.clients.back_off(timer.began_s)
+
+
+class _RollCall:
+    """The roll call of one attempt."""
+
+    def __init__(self, subject: Subject, attempt: Attempt) -> None:
+        self._attempt = attempt
+        self._operations = FinalOperations.of_attempt(subject, attempt)
+        self._clients = subject.clients
+        self._test = subject.test
+        self._cluster = subject.cluster
+        self._recorder = subject.recorder
+        self._workload = subject.workload
+
+    async def ask_every_node(self) -> Problem | None:
         """Repeat final operations at the nodes that have answered none. Return the problem if one should, but does not.
 
-        If only the leader may serve, or the node is excused, silence is no problem. The attempts end at the deadline,
-        or once there are more exits than `exit_count`.
+        If only the leader may serve, or the node is excused, silence is no problem. The operations end at the deadline,
+        or once a node exits.
         """
         cluster = self._cluster
-        absent = self._observations.absent  # damaged nodes that are allowed not to work
+        since_ns = self._attempt.began_ns
+        deadline_ns = self._attempt.clock.keys_deadline_ns
         keys = self._operations.list_keys()[-1:]  # one key is enough to show that a node serves
         first_index = len(self._recorder.events())
         shared = self._list_shared_operations()
@@ -61,8 +110,7 @@ class RollCall:
 
         silent: list[Node] = []
         if keys and (shared or not cluster.has_status):
-            present = set(self._test.client_nodes).difference(absent)
-            silent = sorted(node for node in present if not cluster.ledger.is_down(node))
+            silent = sorted(node for node in self._attempt.present_nodes if not cluster.ledger.is_down(node))
         while True:
             began_ns = self._now_ns()
             for node in select_silent(silent):
@@ -73,7 +121,7 @@ class RollCall:
             attempts = [event for event in self._recorder.events(first_index) if event.f in shared]
             asked = {self._test.find_node(event.process) for event in attempts}
             broken = [node for node in silent if node in required and node in asked]
-            if not broken or self._now_ns() >= deadline_ns or await self._operations.exits.poll(exit_count):
+            if not broken or self._now_ns() >= deadline_ns or await self._attempt.is_interrupted():
                 break
             self._close_clients(broken)  # they may be stuck on connections from before the faults
             await self._operations.pause_since(began_ns)
@@ -81,7 +129,7 @@ class RollCall:
 
     def _close_clients(self, nodes: Collection[Node]) -> None:
         for thread in self._test.list_threads(nodes):
-            self._workers[thread].close()
+            self._clients.reconnect(thread)
 
     def _describe_broken(self, nodes: Sequence[Node], attempts: Sequence[Event]) -> Problem:
         own_attempts = [event for event in attempts if self._test.find_node(event.process) in nodes]

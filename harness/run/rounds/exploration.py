@@ -138,7 +138,7 @@ class ExploredRounds:
         self._began_ns = cluster.environment.now_ns() or 1  # never 0, which means that no episode has begun
         if self.substitutes.is_pending:
             return self.substitutes.choose_script()
-        if is_first and test.behaviour_revision and self._profile == profiles.NESTED:
+        if is_first and test.behaviour.waits_for_update and self._profile == profiles.NESTED:
             cluster.environment.spawn(self._time_restart(cluster))
 
         unaimed = self._choose_action(cluster, patience_s) if self._profile == profiles.ACTIONS else None
@@ -149,9 +149,9 @@ class ExploredRounds:
 
         episodes = self._create_episodes(cluster, patience_s)
         steps = parse_scenario(unaimed or episodes.draw(self._profile, aim))
-        if test.behaviour_revision and self._has_updates and not test.crashes_first_start:
+        if test.behaviour.waits_for_update and self._has_updates and not test.crashes_first_start:
             steps.insert(0, WaitForUpdate(self._update_limit_s))
-        script = Script(steps, is_episode=bool(test.behaviour_revision))
+        script = Script(steps, is_episode=test.behaviour.waits_for_update)
         if aim is None:
             return script
         return replace(script, skipped=aim.skipped, skipped_contexts=aim.skipped_contexts)

@@ -31,10 +31,10 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.actors import create_nemesis, create_player
 from splitbrain.harness.run.faults import select_session_faults
+from splitbrain.harness.run.recovery.health import examine_forming
 from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS, RoundSource
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.store import DEFINITION, RunDirectory
-from splitbrain.harness.systems.base import Problem
 
 _CALM = Script([Wait(0.5)])
 """What follows a first start: clients work briefly, to show that the cluster serves them."""
@@ -104,12 +104,10 @@ class FirstStartCrash:
         """Return whether the cluster still forms. If it does not, record the round as failed."""
         assert self.played is not None
         session = self._session
-        limit_s = max(session.test.recovery_limit_s, session.test.timeouts.startup_timeout)
-        problem = await session.cluster.form(limit_s)
-        if not problem:
+        failure = await examine_forming(session.test, session.cluster)
+        if failure is None:
             return True
-        session.observations.unrecovered = await session.cluster.wait_healthy(0) or Problem(problem, "it did not form")
-        session.observations.unserved = []
+        session.observations.recoveries.append(failure)
         session.record_round(Round(0, 0), self.played)
         self._source.note_outcome(self.played, has_failed=True)
         return False

@@ -19,11 +19,10 @@ from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
 from splitbrain.harness.nemesis.scenario import (
     awaits_first_update,
 )
-from splitbrain.harness.run.actors import Actors, create_player
+from splitbrain.harness.run.actors import Actors, create_player, probe_undisturbed_cluster
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.lifecycle import collect_exits, fetch_logs
 from splitbrain.harness.run.operations.fail_fast import is_due_for_check
-from splitbrain.harness.run.recovery.audit import survey
 from splitbrain.harness.run.rounds.first_start import FirstStartCrash, choose_script_after_start
 from splitbrain.harness.run.rounds.scripts import RoundPlayer, RoundSource
 from splitbrain.harness.run.session import Session
@@ -60,7 +59,7 @@ async def try_rounds(
         obstacle = await source.find_obstacle(session.cluster, actors.faults)
         if not obstacle:
             return True
-        _begin_next_round(session)
+        session.begin_next_round()
     elif test.names_profile:
         raise UsageError(f"--nemesis explore:{test.profile}: not possible: {obstacle}")
 
@@ -68,11 +67,6 @@ async def try_rounds(
     # Profiles choose their disk faults with care. A system need not survive the other kinds.
     actors.faults = [fault for fault in actors.faults if fault.fault is not DiskFault]
     return False
-
-
-def _begin_next_round(session: Session) -> None:
-    session.cluster.custom_faults.reopen()
-    session.switch_to_fresh_keys()
 
 
 class _RoundLoop(msgspec.Struct):
@@ -101,20 +95,20 @@ class _RoundLoop(msgspec.Struct):
                 if has_failed:
                     return
                 if accepts_no_updates:
-                    await self.final_phase.run_deferred_reads()
+                    await self.final_phase.examine_deferred_keys()
                     await self.final_phase.run_closing_audit()
                     return
                 if not self._needs_another_round(is_early_crash):
                     break
-                _begin_next_round(session)
+                session.begin_next_round()
 
         # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
-        has_earlier_keys = session.first_event > 0
+        has_earlier_keys = session.keys.omits_earlier_rounds
         if has_earlier_keys:
-            await self.final_phase.read_all_keys()
+            await self.final_phase.examine_all_keys()
         else:
-            await self.final_phase.run_deferred_reads()
-        await self.final_phase.watch_restarted_nodes()
+            await self.final_phase.examine_deferred_keys()
+        await self.final_phase.examine_after_late_exits()
         await self.final_phase.run_closing_audit()
 
     def _is_early_crash(self, script: Script) -> bool:
@@ -132,7 +126,7 @@ class _RoundLoop(msgspec.Struct):
         session = self.session
         observations = session.observations
         if session.test.tests_first_start and session.control is None and not is_early_crash:
-            await survey(session, self.actors)
+            await probe_undisturbed_cluster(session, self.actors)
 
         operations = session.workload.generator(self._choose_pace(is_early_crash))
         timing, played = await self._create_round_player(player).play(operations, script)
@@ -140,10 +134,11 @@ class _RoundLoop(msgspec.Struct):
             played = self.first_start.played  # the steps that count came before the cluster had formed
         observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, session.environment.now_ns()]
 
-        await self.final_phase.run_lasting_faults()
-        await self.final_phase.heal_and_read()
+        await self.final_phase.examine_under_lasting_faults()
+        await self.final_phase.heal()
+        await self.final_phase.examine()
         if self.first_start is not None:  # now, so that the source learns of a failure at its point
-            await self.final_phase.watch_restarted_nodes()
+            await self.final_phase.examine_after_late_exits()
         session.record_round(timing, played)
         await self.final_phase.run_custom_checks()
         return played
@@ -162,7 +157,7 @@ class _RoundLoop(msgspec.Struct):
     def _create_round_player(self, player: ScenarioPlayer) -> RoundPlayer:
         session = self.session
         # Only under this policy do the final reads require an answer from each node that gave one before the faults.
-        has_had_faults = session.first_event > 0 or session.observations.is_first_start
+        has_had_faults = session.keys.omits_earlier_rounds or session.observations.is_first_start
         awaits_all_nodes = session.policy.watches_exits and not has_had_faults
         return RoundPlayer(
             session.cluster,
@@ -190,21 +185,23 @@ class _RoundLoop(msgspec.Struct):
         observations = session.observations
         if not self.final_phase.has_recovered or session.has_ended_early():
             return True
-        if observations.unserved_under_lasting_faults:  # the next round would overwrite this
+        if any(recovery.findings.failures for recovery in observations.recoveries):
             return True
         if self._has_final_failure(observations.custom_checks):
             return True
 
         length = len(session.recorder)
-        if session.preloaded is not None:
-            length -= len(session.preloaded.span)
+        if session.keys.preloaded is not None:
+            length -= len(session.keys.preloaded.span)
         if not is_due_for_check(length, self.checked_length, _SHORT_HISTORY_EVENTS):
             return False
         self.checked_length = length
         if session.system.fatal_log_patterns or session.system.has_raft_traces:
             await fetch_logs(session)
         await collect_exits(session)
-        return self._has_final_failure(judge(session.test, observations, session.list_active_events(), None).checks)
+        return self._has_final_failure(
+            judge(session.test, observations, session.keys.list_active_events(), None).checks
+        )
 
     def _has_final_failure(self, checks: Mapping[str, Check]) -> bool:
         test = self.session.test

@@ -14,7 +14,6 @@ from splitbrain.harness.checks.exit_policy import ExitPolicy
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.node_exits import check_exits
-from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, Excuse
 from splitbrain.harness.environments.sim.programs import support
@@ -25,6 +24,7 @@ from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
+from support.observations import examined
 from support.quirky_system import run_json, write_adapter
 
 ADAPTER = ExitPolicy.from_system(System())
@@ -39,7 +39,7 @@ def judge_exit(status, policy=ADAPTER, lines=("ready", "panic: no space for key 
     kinds = enumerate(["invoke", "ok"])
     events = [Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in kinds]
     exits = [Exit(node, decode_exit_status(pid, status)._replace(last_lines=lines), pid, pid)]
-    observations = RunObservations(unserved=[], exits=exits, exit_policy=policy)
+    observations = examined(exits=exits, exit_policy=policy)
     return judge(define_case(seed=1, nemesis="none"), observations, events, 0)
 
 

@@ -23,6 +23,7 @@ from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.report.text import render, render_error_lines, verdict_line
 from splitbrain.harness.systems.base import Problem
+from support.observations import examined
 
 
 def a_test(*nemesis):
@@ -59,7 +60,7 @@ UNSEEN = [
     (NEMESIS, "info", "start-kill", None, ASKED),
     (NEMESIS, "info", "start-kill", None, {**KILLED, "evidence": None}),
 ]
-SERVED = RunObservations(unserved=[])
+SERVED = examined()
 
 
 def verdict(test, evidence, *steps):
@@ -125,7 +126,7 @@ def test_updates_of_different_objects_do_not_compete():
 
 @pytest.mark.parametrize("apart", [True, False])
 def test_a_method_that_blocks_is_named(apart):
-    observations = RunObservations(unserved=[], blocking=Blocking({"cas": 0.03}, apart))
+    observations = examined(blocking=Blocking({"cas": 0.03}, apart))
     results = judge(a_test(), observations, events(*WRITE, *READ), 1)
     assert results.verdict == (Verdict.VALID if apart else Verdict.UNKNOWN)
     assert "`cas` for 30 ms" in results.checks["stats"].reason
@@ -205,16 +206,14 @@ def test_the_report_lists_every_fault_without_evidence():
 
 
 def test_a_run_in_which_every_fault_was_skipped_is_inconclusive():
-    observations = RunObservations(unserved=[], skipped={"memory": "sim lacks memory here"})
+    observations = examined(skipped={"memory": "sim lacks memory here"})
     assert verdict(a_test("memory"), observations, *WRITE, *READ) == Verdict.UNKNOWN
 
 
 def test_a_skipped_fault_is_reported_and_does_not_change_the_verdict():
     kinds = [f"disk:{kind}" for kind in FAULTS["disk"].choices["kind"]]
     skipped = dict.fromkeys(["memory", *kinds, "packets:rate"], "sim lacks memory here")
-    results = judge(
-        a_test("kill", "memory", "disk"), RunObservations(unserved=[], skipped=skipped), events(*WRITE, *KILL), 1
-    )
+    results = judge(a_test("kill", "memory", "disk"), examined(skipped=skipped), events(*WRITE, *KILL), 1)
     assert results.verdict == Verdict.VALID
     assert results.skipped == skipped
     text = render(a_test(), results, Path("store/run"))
@@ -238,9 +237,7 @@ def test_the_reason_of_an_aborted_run_is_what_aborted_it():
     assert "the engine died" in results.reason
 
 
-@pytest.mark.parametrize(
-    "observations", [RunObservations(unserved=[7]), RunObservations(unrecovered="2 nodes lead: n1, n2", unserved=[])]
-)
+@pytest.mark.parametrize("observations", [examined(unserved=[7]), examined(unhealthy="2 nodes lead: n1, n2")])
 def test_a_cluster_that_does_not_recover_violates_liveness(observations):
     results = judge(a_test(), observations, events(*WRITE, *READ), 1)
     assert results.verdict == Verdict.INVALID
@@ -248,7 +245,7 @@ def test_a_cluster_that_does_not_recover_violates_liveness(observations):
 
 
 def test_a_violation_of_safety_comes_before_one_of_liveness():
-    results = judge(a_test(), RunObservations(unserved=[7]), events(*WRITE, *STALE), 1)
+    results = judge(a_test(), examined(unserved=[7]), events(*WRITE, *STALE), 1)
     assert verdict_line(results).startswith("invalid: not linearizable. ")
 
 
@@ -337,7 +334,7 @@ def test_the_results_list_a_layer_that_only_the_machine_lacks(environment, layer
 
 
 def test_a_cluster_that_never_served_before_the_first_fault_is_not_blamed_for_not_recovering():
-    results = judge(a_test("kill"), RunObservations(unserved=[1]), events(*KILL, *WRITE), 1)
+    results = judge(a_test("kill"), examined(unserved=[1]), events(*KILL, *WRITE), 1)
     assert results.verdict == Verdict.UNKNOWN
     assert "never served" in results.reason
 
@@ -347,7 +344,7 @@ def test_reads_that_fail_are_a_standstill_only_if_they_began_to_with_a_fault(bef
     failed = [(1, "invoke", "read", 1, None), (1, "fail", "read", 1, None)] * 10
     steps = [*failed, *KILL] if before else [*KILL, *failed]
     expected = Verdict.UNKNOWN if before else Verdict.INVALID
-    assert verdict(a_test("kill"), RunObservations(unserved=[1]), *WRITE, *steps) == expected
+    assert verdict(a_test("kill"), examined(unserved=[1]), *WRITE, *steps) == expected
 
 
 def test_a_doubt_about_a_violation_keeps_its_counterexample_and_is_marked_as_used():
@@ -360,7 +357,7 @@ def test_a_doubt_about_a_violation_keeps_its_counterexample_and_is_marked_as_use
 
 
 def test_a_violation_stays_one_although_somebody_else_has_killed_a_node():
-    observations = RunObservations(unserved=[1], excuses=[build_doubt("n1 was ended by SIGKILL", ["recovery"])])
+    observations = examined(unserved=[1], excuses=[build_doubt("n1 was ended by SIGKILL", ["recovery"])])
     assert verdict(a_test(), observations, *WRITE, *READ) == Verdict.UNKNOWN
     assert verdict(a_test(), observations, *WRITE, *STALE) == Verdict.INVALID
 
@@ -440,7 +437,7 @@ def test_a_cluster_that_was_not_healed_is_not_blamed_for_not_recovering():
     stop = [(NEMESIS, "info", "stop-kill", None, None), (NEMESIS, "info", "stop-kill", None, None)]
     recorded = events(*WRITE, *KILL, *stop)
     recorded[-1] = structs.replace(recorded[-1], error="the engine is gone")
-    results = judge(a_test("kill"), RunObservations(unrecovered="no answer from n1", unserved=[1]), recorded, 1)
+    results = judge(a_test("kill"), examined(unhealthy="no answer from n1", unserved=[1]), recorded, 1)
     assert results.verdict == Verdict.UNKNOWN
     assert "kill was not healed: the engine is gone" in results.reason
 

@@ -5,8 +5,8 @@ import pytest
 from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.agent.measurements import ProcessExit
+from splitbrain.harness.checks.findings import Findings, Recovery, Unserved
 from splitbrain.harness.checks.judge import judge
-from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY, Excuse
 from splitbrain.harness.nemesis.history import Begun, Ended
@@ -15,6 +15,7 @@ from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
 from splitbrain.raft_impl.log import Log
 from splitbrain.raft_impl.node import Node
+from support.observations import examined
 
 S = 10**9
 SHORT = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 4}
@@ -37,7 +38,7 @@ def tried(f, seconds, value=None, **outcome):
 def judged(steps, tuning=None, **observations):
     steps = sorted([*tried("read", [0]), *steps], key=lambda step: step["time"])
     events = [Event(index=index, **step) for index, step in enumerate(steps)]
-    return judge(define_case(seed=1, env="sim", tuning=tuning), RunObservations(unserved=[], **observations), events, 1)
+    return judge(define_case(seed=1, env="sim", tuning=tuning), examined(**observations), events, 1)
 
 
 @pytest.mark.parametrize(
@@ -61,8 +62,8 @@ def test_only_an_excuse_for_that_node_time_and_check_explains_an_exit(change, ve
 @pytest.mark.parametrize(("final_end_s", "verdict"), [(5, "unknown"), (9, "invalid")])
 def test_a_doubt_about_the_lasting_faults_does_not_excuse_the_final_phase(final_end_s, verdict):
     doubt = Excuse(node=None, checks=(RECOVERY,), reason="", until="", begin=4, end=6, is_certain=False)
-    failures = {"unserved_under_lasting_faults": [1], "lasting_end_ns": 5 * S, "unrecovered": "n1 does not answer"}
-    results = judged([], **failures, final_end_ns=final_end_s * S, excuses=[doubt])
+    lasting = Recovery(findings=Findings(failures=(Unserved([1]),), end_ns=5 * S), has_lasting_faults=True)
+    results = judged([], earlier=[lasting], unhealthy="n1 does not answer", end_ns=final_end_s * S, excuses=[doubt])
     assert results.checks["recovery"].verdict == verdict
 
 

@@ -8,12 +8,12 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.liveness import crash_violation
-from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.testing.keywords import define_case
+from support.observations import examined
 
 ABORTED = -6
 
@@ -60,7 +60,7 @@ def recovery(system=Db, **ended):
     events = [
         Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in enumerate(["invoke", "ok"])
     ]
-    observations = RunObservations(unrecovered=problem, unserved=[])
+    observations = examined(unhealthy=problem)
     return judge(define_case(seed=1, env="sim", nemesis="none"), observations, events, 0).checks["recovery"]
 
 

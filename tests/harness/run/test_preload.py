@@ -108,7 +108,7 @@ def test_too_few_keys_are_inconclusive():
 
 @pytest.mark.integration
 def test_unread_keys_are_inconclusive(monkeypatch):
-    monkeypatch.setattr(FinalPhase, "read_all_keys", FinalPhase.read)
+    monkeypatch.setattr(FinalPhase, "examine_all_keys", FinalPhase.examine)
     assert simulate(nemesis="none", **SMALL).verdict == "unknown"
 
 

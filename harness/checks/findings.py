@@ -1,0 +1,156 @@
+"""What an examination of a cluster has found (`run.recovery`). `checks.recovery` turns that into a verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Key
+from splitbrain.harness.checks.audit import AUDIT, Audit
+from splitbrain.harness.environments.base import Node
+from splitbrain.harness.gaps import Effect, Gap, merge_gaps
+
+
+class Unhealthy(Struct, frozen=True):
+    """A failure of the cluster or of a whole node, such as a missing leader, an exit or a node that answers nothing.
+
+    The `problem` is a `systems.base.Problem`, or a plain string from the adapter.
+    """
+
+    problem: str
+
+
+class Unserved(Struct, frozen=True):
+    """A failure of the final operations: no node has served these keys."""
+
+    keys: Sequence[Key]
+
+
+class FailedAudit(Struct, frozen=True):
+    """A failure that an audit has found in a healthy cluster. The `rule` goes into signatures, and must not change."""
+
+    problem: str
+    rule: str
+
+
+class Lag(Struct, frozen=True):
+    """A node of the healed cluster that still lacked an acknowledged update after the recovery timeout.
+
+    Unless the lag `is_certain`, another update may have replaced the missing update. If the lag `shows_in_history`,
+    the check of the history reports it.
+    """
+
+    message: str
+    is_certain: bool
+    shows_in_history: bool
+
+
+class Findings(Struct, frozen=True, kw_only=True):
+    """The result of a stage of an examination. The results of several stages are added with `+`."""
+
+    failures: tuple[Unhealthy | Unserved | FailedAudit, ...] = ()
+    lag: Lag | None = None
+    doubts: tuple[str, ...] = ()
+    """The reasons why even a correct cluster might have had these failures."""
+    gaps: tuple[Gap, ...] = ()
+    end_ns: int = 0
+    """When the cluster was last asked for its keys, which counts as the time of the failures."""
+    damaged: frozenset[Node] = frozenset()
+    """The nodes that are excused after a loss of data, and did not work."""
+    left_out: frozenset[Key] = frozenset()
+    """The keys that there was no time to read through every node."""
+    updated_keys: frozenset[Key] = frozenset()
+    """The preloaded keys that were read by updating them. A second such read would repeat the values of the first."""
+    without_final_reads: tuple[Node, ...] = ()
+    """The replicas that had to show that they have converged, but stopped answering."""
+    replica_difference: str | None = None
+    """A sentence on a key whose replicas differ. It explains a violation, and is no violation by itself."""
+
+    def __add__(self, later: Findings) -> Findings:
+        return Findings(
+            failures=self.failures + later.failures,
+            lag=self.lag or later.lag,
+            doubts=self.doubts + later.doubts,
+            gaps=self.gaps + later.gaps,
+            end_ns=max(self.end_ns, later.end_ns),
+            damaged=self.damaged | later.damaged,
+            left_out=self.left_out | later.left_out,
+            updated_keys=self.updated_keys | later.updated_keys,
+            without_final_reads=self.without_final_reads + later.without_final_reads,
+            replica_difference=later.replica_difference or self.replica_difference,
+        )
+
+    @property
+    def unserved_keys(self) -> Sequence[Key]:
+        return next((failure.keys for failure in self.failures if isinstance(failure, Unserved)), ())
+
+    @property
+    def main_failure(self) -> Unhealthy | FailedAudit | None:
+        """The first failure other than unserved keys, which it would explain."""
+        return next((failure for failure in self.failures if not isinstance(failure, Unserved)), None)
+
+
+def report_problem(problem: str | None) -> Findings:
+    """Return the findings of a stage that has found the cluster unhealthy, if there is a problem."""
+    return Findings() if problem is None else Findings(failures=(Unhealthy(problem),))
+
+
+def report_unserved(keys: Sequence[Key]) -> Findings:
+    """Return the findings of final operations that have left these keys unserved, if any."""
+    return Findings(failures=(Unserved(keys),)) if keys else Findings()
+
+
+def report_doubt(reason: str | None) -> Findings:
+    return Findings() if reason is None else Findings(doubts=(reason,))
+
+
+def report_unconfirmed(message: str, advice: str = "") -> Findings:
+    """Return the findings of an audit that has seen something neither work nor fail."""
+    return Findings(gaps=(Gap(Effect.WARN, AUDIT, message, advice),))
+
+
+class Recovery(Struct, frozen=True, kw_only=True):
+    """The result of one examination. A run keeps every such result, so that none can overwrite another."""
+
+    findings: Findings = Findings()
+    round_number: int = 1
+    has_lasting_faults: bool = False
+    """Whether the examination ran under the lasting faults, and so only asked for the keys."""
+    audit: Audit | None = None
+    """What the clients have looked at, if the cluster was healed."""
+    read_preloaded: int = 0
+    """How many of the acknowledged keys of the preload were read."""
+
+
+def add_findings(recoveries: Sequence[Recovery]) -> Findings:
+    """Return the sum of what these examinations have found."""
+    return sum((recovery.findings for recovery in recoveries), Findings())
+
+
+def merge_recovery_gaps(recoveries: Sequence[Recovery]) -> list[Gap]:
+    """Return the gaps of all examinations. A gap that the last examination does not have names its round."""
+    if not recoveries:
+        return []
+    *earlier, last = recoveries
+    places = ((f"in round {each.round_number}", gap) for each in earlier for gap in each.findings.gaps)
+    return merge_gaps(last.findings.gaps, places)
+
+
+def merge_audits(recoveries: Sequence[Recovery]) -> Audit | None:
+    """Return what the last examination has looked at, with all that any examination has left out."""
+    if not recoveries or recoveries[-1].audit is None:
+        return None
+    unconfirmed = [str(gap) for gap in merge_recovery_gaps(recoveries) if gap.topic == AUDIT]
+    return replace(recoveries[-1].audit, left_out=len(add_findings(recoveries).left_out), unconfirmed=unconfirmed)
+
+
+def report_left_out(recoveries: Sequence[Recovery]) -> list[Gap]:
+    """Return a gap if any examination had no time to read some keys through every node."""
+    audit = merge_audits(recoveries)
+    if audit is None or not audit.left_out:
+        return []
+    total = max(audit.keys, audit.left_out)  # a run that ends early has read only the keys of its last round
+    message = f"there was no time to read {audit.left_out} of {total} keys through every node"
+    return [Gap(Effect.WARN, AUDIT, message, "raise --recovery-timeout to read more")]

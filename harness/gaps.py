@@ -1,0 +1,88 @@
+"""The record of something that a run did not test, and the fields of `results.json` that are derived from it.
+
+Whoever notices a gap chooses its `Effect`, and nothing else has to know where in the results the gap will appear.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import Enum, auto
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+_MAX_GAPS_PER_TOPIC = 5
+
+
+class Effect(Enum):
+    """What a gap does to its run, and to the gate of a campaign."""
+
+    NOTE = auto()
+    """Nothing. The gap is listed in `requests` if it has a `request`, and otherwise in `skipped`."""
+    WARN_IF_ALL_RUNS = auto()
+    """A campaign warns if all of its runs have a gap with this topic. The gap is listed in `omissions`."""
+    WARN = auto()
+    """The run and its campaign warn. The gap is listed in `warnings`."""
+    GATE_UNKNOWN = auto()
+    """The gate is unknown, unless another run meets the request. The gap is listed in `requests`, as required."""
+    RUN_UNKNOWN = auto()
+    """The check that the topic names is unknown, unless it has found a violation. The gap is that check's reason."""
+
+
+class Gap(Struct, frozen=True):
+    """Something that a run did not test, could not confirm, or left undone.
+
+    The `topic` names what is missing, and programs may rely on it. The `message` says why, and the `advice` what the
+    user can do. If the run was asked to test the topic, `request` is the kind of that request, such as `fault`.
+    """
+
+    effect: Effect
+    topic: str
+    message: str
+    advice: str = ""
+    request: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.message}; {self.advice}" if self.advice else self.message
+
+
+def select_gaps(gaps: Iterable[Gap], effect: Effect) -> list[Gap]:
+    """Return the gaps with this effect, each once."""
+    return list(dict.fromkeys(gap for gap in gaps if gap.effect is effect))
+
+
+def merge_gaps(latest: Sequence[Gap], earlier: Iterable[tuple[str, Gap]]) -> list[Gap]:
+    """Return the latest gaps, and then each other gap with its first place, such as `in round 2`."""
+    places: dict[Gap, str] = {}
+    for place, gap in earlier:
+        if gap not in latest:
+            places.setdefault(gap, place)
+    return [*latest, *(replace(gap, message=f"{place}, {gap.message}") for gap, place in places.items())]
+
+
+def derive_skipped(gaps: Iterable[Gap]) -> dict[str, str]:
+    """Return the reason for each fault, kind of fault or profile that was not possible."""
+    return {gap.topic: gap.message for gap in select_gaps(gaps, Effect.NOTE) if not gap.request}
+
+
+def derive_omissions(gaps: Iterable[Gap]) -> dict[str, str]:
+    """Return the advice for each topic that a single run may well omit."""
+    return {gap.topic: gap.advice for gap in select_gaps(gaps, Effect.WARN_IF_ALL_RUNS)}
+
+
+def derive_warnings(gaps: Iterable[Gap]) -> dict[str, str]:
+    """Return one text for each topic."""
+    by_topic: dict[str, list[Gap]] = {}
+    for gap in select_gaps(gaps, Effect.WARN):
+        by_topic.setdefault(gap.topic, []).append(gap)
+    return {topic: _join(group) for topic, group in by_topic.items()}
+
+
+def _join(gaps: Sequence[Gap]) -> str:
+    """Return the first messages. Advice that applies to several messages follows only the last."""
+    shown = gaps[:_MAX_GAPS_PER_TOPIC]
+    last_by_advice = {gap.advice: gap for gap in shown}
+    texts = [str(gap) if last_by_advice[gap.advice] is gap else gap.message for gap in shown]
+    if len(shown) < len(gaps):
+        texts.append(f"and {len(gaps) - len(shown)} more")
+    return "; ".join(texts)

@@ -1,0 +1,110 @@
+"""The time limits of an examination. No other module of this package reads the recovery timeout.
+
+The wait for a healthy cluster and the final operations share one deadline. Each later stage starts a timer of its own,
+with the whole timeout. The history of a seed depends on these rules, so changing them needs a new revision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.nodes.runtime import Runtime
+from splitbrain.harness.run.recovery.subject import Subject
+
+ONE_ATTEMPT = 0
+"""A deadline that has passed already, so that operations are tried once and not retried."""
+
+_SHORT_LIMIT_S = 10.0
+"""The limit if the outcome cannot count against the cluster, for example because a fault was not undone."""
+
+
+class Timer:
+    """A period of `limit_s` that begins when the timer is created."""
+
+    def __init__(self, runtime: Runtime, limit_s: float) -> None:
+        self._runtime = runtime
+        began_ns = runtime.now_ns()
+        self.limit_s = limit_s
+        self.began_s = began_ns / 1e9
+        self.deadline_s = self.began_s + limit_s
+        self.deadline_ns = began_ns + int(limit_s * 1e9)
+
+    @property
+    def elapsed_s(self) -> float:
+        return self._runtime.now_ns() / 1e9 - self.began_s
+
+    @property
+    def has_expired(self) -> bool:
+        return self.elapsed_s >= self.limit_s
+
+
+class RecoveryClock:
+    """The clock of one examination, which begins when the clock is created."""
+
+    def __init__(self, subject: Subject, needs_whole_timeout: bool = True) -> None:
+        self._subject = subject
+        self._runtime = subject.cluster.environment
+        self.timeout_s = subject.test.recovery_limit_s
+        """The recovery timeout."""
+        self.limit_s = self.timeout_s if needs_whole_timeout else min(self.timeout_s, _SHORT_LIMIT_S)
+        """How long the cluster may take to become healthy, and to serve every key."""
+        self.convergence_s = subject.cluster.system.convergence_s
+        self.began_ns = self._runtime.now_ns()
+        self._end_ns = self.began_ns + int(self.limit_s * 1e9)
+        self.keys_deadline_ns = self._end_ns
+        """Until when the current attempt retries the final operations."""
+
+    # -- the shared deadline
+
+    @property
+    def remaining_s(self) -> float:
+        return max(self._end_ns - self._runtime.now_ns(), 0) / 1e9
+
+    @property
+    def is_overdue(self) -> bool:
+        return self._runtime.now_ns() >= self._end_ns
+
+    def restart(self) -> None:
+        """Give the cluster the whole limit again."""
+        self._end_ns = self._runtime.now_ns() + int(self.limit_s * 1e9)
+
+    def begin_reads(self, is_healthy: bool, are_clients_stranded: bool) -> None:
+        """Set the deadline of the final operations that begin now."""
+        attempts = self._runtime.policy.min_final_attempts
+        if attempts is None:
+            self.keys_deadline_ns = self._end_ns
+        elif not is_healthy:
+            # A node's exit may have ended the wait for a healthy cluster long before the limit.
+            self.keys_deadline_ns = ONE_ATTEMPT
+        else:
+            # However late the cluster became healthy, clients get the time for a few attempts.
+            attempts_s = min(attempts * self._subject.test.operation_timeout_s, self.limit_s)
+            earliest_ns = self._runtime.now_ns() + int(attempts_s * 1e9)
+            self.keys_deadline_ns = earliest_ns if are_clients_stranded else max(self._end_ns, earliest_ns)
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Postpone the deadline of the final operations by the time that this block takes."""
+        began_ns = self._runtime.now_ns()
+        yield
+        self.keys_deadline_ns += self._runtime.now_ns() - began_ns
+
+    # -- the timers of single stages
+
+    def start_timer(self) -> Timer:
+        return Timer(self._runtime, self.timeout_s)
+
+    def start_replica_timer(self) -> Timer:
+        """Return the timer for reads of every replica, which may have been promised more time to converge."""
+        limit_s = max(self.timeout_s, self.convergence_s) if self._subject.is_eventual else self.timeout_s
+        return Timer(self._runtime, limit_s)
+
+    def start_convergence_timer(self) -> Timer:
+        return Timer(self._runtime, self.convergence_s)
+
+
+def choose_forming_limit_s(test: Test) -> float:
+    """Return how long a cluster may take to form after a crash, which is a start as well as a recovery."""
+    return max(test.recovery_limit_s, test.timeouts.startup_timeout)

@@ -1,0 +1,56 @@
+"""A short run without faults, for the step `compete`. It ends with the same examination as a real run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import Event
+from splitbrain.harness.checks.findings import Recovery
+from splitbrain.harness.generator import TimeLimit
+from splitbrain.harness.nodes.timeouts import DEFAULT_TIMEOUTS
+from splitbrain.harness.run.actors import create_driver, create_subject, create_workers
+from splitbrain.harness.run.recovery import examine
+from splitbrain.harness.run.recovery.subject import Healing
+from splitbrain.harness.run.session import Session
+
+_DURATION_S = 1.5
+_MAX_DURATION_S = 60.0
+_SLOW_CALLS_PER_CLIENT = 5
+"""With a longer operation timeout than the default, clients compete long enough for this many calls each."""
+_MIN_NODES_FOR_PACE = 3
+"""The workload is paced as for at least this many nodes, so that several clients write to the same key."""
+
+
+class Competition:
+    """The concurrent clients of a smoke test. The caller must close them."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._workers = create_workers(session)
+        self._driver = create_driver(session, self._workers)
+
+    @property
+    def events(self) -> Sequence[Event]:
+        """The history so far."""
+        return self._session.recorder.events()
+
+    async def run_workload(self) -> None:
+        session = self._session
+        test = session.test
+        pace = replace(session.pace, nodes=max(_MIN_NODES_FOR_PACE, len(test.nodes)))
+        added_s = _SLOW_CALLS_PER_CLIENT * max(test.operation_timeout_s - DEFAULT_TIMEOUTS.operation_timeout, 0)
+        duration_s = min(_DURATION_S + added_s, _MAX_DURATION_S)
+        await self._driver.drive(TimeLimit(duration_s, session.workload.generator(pace)))
+
+    async def examine(self) -> Recovery:
+        """Examine all keys. Without a fault, there is nothing to recover from, so the wait for the cluster is short."""
+        session = self._session
+        session.keys.include_all_keys()
+        subject = create_subject(session, self._driver, self._workers)
+        return await examine(subject, Healing(needs_whole_timeout=False), earlier=(), wants_audit=True)
+
+    def close(self) -> None:
+        for worker in self._workers:
+            worker.close()

@@ -1,0 +1,10 @@
+"""Made-up observations of a run, for tests of its checks."""
+
+from splitbrain.harness.checks.findings import Findings, Recovery, report_problem, report_unserved
+from splitbrain.harness.checks.observations import RunObservations
+
+
+def examined(*, unserved=(), unhealthy=None, end_ns=0, earlier=(), **observations):
+    """Return the observations of a run whose last examination has found this, which by default is nothing."""
+    findings = report_problem(unhealthy) + report_unserved(unserved) + Findings(end_ns=end_ns)
+    return RunObservations(recoveries=[*earlier, Recovery(findings=findings)], **observations)
