@@ -38,6 +38,11 @@ class Round(msgspec.Struct, frozen=True, omit_defaults=True):
     steps: tuple[str, ...] = ()
 
 
+def measure_rounds(rounds: Sequence[Round]) -> float:
+    """Return the seconds from the start of the first round to the end of the last."""
+    return rounds[-1].end - rounds[0].begin if rounds else 0.0
+
+
 class Preload(msgspec.Struct, frozen=True):
     """The keys that were written before the first fault: the indexes of their events, and the acknowledged `keys`."""
 

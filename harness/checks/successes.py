@@ -35,14 +35,13 @@ class _Period(Struct):
 class SuccessTable:
     """The successes of one cluster, by kind and node. It follows the history through `extend`."""
 
-    def __init__(self, test: Test, workload: Auditable, control: SuccessTable | None = None) -> None:
-        """`control` is the table of an undisturbed cluster, if this one has a fault before it can serve."""
-        self.kinds: set[str] = set(control.kinds) if control else set()
+    def __init__(self, test: Test, workload: Auditable) -> None:
+        self.kinds: set[str] = set()
         """The kinds that have succeeded at some node."""
-        self.shared_kinds: set[str] = set(control.shared_kinds) if control else set()
+        self.shared_kinds: set[str] = set()
         """The kinds that have succeeded at every node with clients, under one leader."""
-        self.is_replicated: bool = control.is_replicated if control else False
-        """Whether every node has shown that it reads any key, and not only those of its shard."""
+        self.is_replicated = False
+        """Whether every node has shown that it reads any key, and not only the keys of its shard."""
         self.length = 0
         """How many events of the history the table has seen."""
         self._test = test
@@ -52,6 +51,12 @@ class SuccessTable:
         """The index at which the latest success was invoked."""
         self._periods: dict[Cell, _Period] | None = {}
         """None while faults may move the leader."""
+
+    def adopt(self, undisturbed: SuccessTable) -> None:
+        """Expect what an undisturbed cluster could do, because this cluster has a fault before it can serve."""
+        self.kinds = set(undisturbed.kinds)
+        self.shared_kinds = set(undisturbed.shared_kinds)
+        self.is_replicated = undisturbed.is_replicated
 
     def extend(self, events: Iterable[Event]) -> None:
         """Take note of the events that follow those seen so far."""

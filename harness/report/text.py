@@ -16,7 +16,7 @@ from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import ErrorShare, error_shares
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.checks.outcome import CUSTOM_FAILURES
 from splitbrain.harness.definition.command_lines import (
     bug_report_command,
@@ -28,7 +28,6 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.nemesis.scenario import list_single_roles
 from splitbrain.harness.report.coverage import describe_coverage, describe_excuses, format_lines
-from splitbrain.harness.run.rounds.scripts import measure_rounds
 from splitbrain.harness.safety import escape
 from splitbrain.harness.safety.untrusted import BadRecord, require_file
 from splitbrain.harness.store import PAGE

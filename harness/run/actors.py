@@ -11,15 +11,10 @@ import msgspec
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.checks import liveness
 from splitbrain.harness.clients.base import ANSWERS, Client
-from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.generator.context import Thread
 from splitbrain.harness.generator.interpreter import Completion, Interpreter
 from splitbrain.harness.nemesis.controller import FaultController
-from splitbrain.harness.nemesis.player import ScenarioPlayer, Updates
-from splitbrain.harness.nemesis.scenario import (
-    WaitForLog,
-)
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.worker import Nemesis
 from splitbrain.harness.run import monitors
@@ -28,7 +23,6 @@ from splitbrain.harness.run.operations.clients import NodeClients
 from splitbrain.harness.run.operations.driver import Driver, Handler, Preparable, Worker
 from splitbrain.harness.run.recovery.probes import probe_before_faults
 from splitbrain.harness.run.recovery.subject import Subject
-from splitbrain.harness.run.rounds.scripts import RoundSource, watch_updates
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.safety.escape import short
 from splitbrain.harness.systems.faults import list_custom_faults
@@ -56,7 +50,9 @@ async def create_actors(session: Session) -> Actors:
     environment = session.environment
     observations = session.observations
 
-    faults = await select_session_faults(session)
+    faults, skipped = await select_session_faults(session)
+    for name, reason in skipped.items():
+        session.record_skipped(name, reason)
     workers = create_workers(session)
     if session.test.writers:  # connect now, so that the first operation is not late relative to the schedule
         await environment.on_all(workers, Worker.prepare)
@@ -153,26 +149,6 @@ def create_nemesis(session: Session) -> Nemesis:
     return Nemesis(session.environment, controller, session.recorder.record, list_custom_faults(session.system))
 
 
-def create_player(
-    session: Session, source: RoundSource, nemesis: Nemesis, faults: Sequence[RecurringFault]
-) -> ScenarioPlayer:
-    """Return a player that carries out the steps of the source through the nemesis. The caller must close it."""
-    return ScenarioPlayer(
-        session.cluster,
-        nemesis,
-        patterns={step.pattern for step in session.test.steps if isinstance(step, WaitForLog)},
-        find_fault=lambda spec: source.find_fault(spec, faults),
-        updates=Updates(
-            watch_any=partial(watch_updates, session.recorder, session.workload.is_update),
-            watch_deletes=partial(watch_updates, session.recorder, lambda event: event.f in DELETE_OPERATIONS),
-        ),
-        random=source.random,
-        is_cancelled=session.has_ended_early,
-        recovery_s=session.test.recovery_limit_s,
-        notices_exits=session.test.behaviour.notices_exits,
-    )
-
-
 def _should_skip_faults(session: Session) -> bool:
     """Return whether to skip randomly scheduled faults for now, because the cluster is not serving clients.
 
@@ -182,7 +158,7 @@ def _should_skip_faults(session: Session) -> bool:
     test = session.test
     is_adaptive = session.policy.adapts_faults
     is_nemesis_all = test.schedule is None and not all(spec.named for spec in test.nemesis)
-    if session.source is not None or not (is_adaptive or is_nemesis_all):
+    if test.has_rounds or not (is_adaptive or is_nemesis_all):
         return False
     events = session.recorder.peek()
     if not events:

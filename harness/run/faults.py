@@ -26,8 +26,8 @@ from splitbrain.harness.systems.faults import list_custom_faults
 from splitbrain.harness.systems.support import changes_singly, describe_missing_methods, find_lacking
 
 
-async def select_session_faults(session: Session) -> Sequence[RecurringFault]:
-    """Return the faults that are possible on the running nodes. Record the others, and the layers, as observations.
+async def select_session_faults(session: Session) -> tuple[Sequence[RecurringFault], dict[str, str]]:
+    """Return the faults that are possible on the running nodes, and why each other is skipped. Record the layers.
 
     Raises `UsageError` if the user named a fault or a step that is not possible.
     """
@@ -41,7 +41,6 @@ async def select_session_faults(session: Session) -> Sequence[RecurringFault]:
     faults, skipped = select_run_faults(
         with_specs, session.system, environment.name, environment.capabilities, obstacles
     )
-    session.observations.skipped = {**skipped, **list_unexplored(test)}
 
     layers = test.select_layers(session.system)
     if test.needs_disk_layer:
@@ -51,7 +50,7 @@ async def select_session_faults(session: Session) -> Sequence[RecurringFault]:
         reason = await session.cluster.describe_missing_points()
         if reason:
             raise UsageError(f"{request} are not possible: {reason}")
-    return faults
+    return faults, skipped | list_unexplored(test)
 
 
 def select_run_faults(

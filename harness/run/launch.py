@@ -19,7 +19,7 @@ from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.nodes.timeouts import read_timeouts
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.environment import create_environment
-from splitbrain.harness.run.runner import run, run_first_starts
+from splitbrain.harness.run.runner import run
 from splitbrain.harness.run.wrapper import WRAPPERS
 from splitbrain.harness.store import RunDirectory, Say
 from splitbrain.harness.systems.base import System
@@ -71,13 +71,11 @@ def run_here(
     environment = create_environment(test, system, directory.path, say)
     _warn_about_test(test, system, environment.warnings)
     may_leak = environment.is_simulated and environment.has_processes
-    run_again = partial(_run_again, test, say) if may_leak and repeats_failure else None
+    is_repeated = may_leak and repeats_failure and not test.crashes_first_start
+    run_again = partial(_run_again, test, say) if is_repeated else None
+    renew = partial(_renew, test, clock_base, directory, say)
     with watch(environment):
-        if test.crashes_first_start:
-            return run_first_starts(
-                test, environment, system, directory, partial(_renew, test, clock_base, directory, say)
-            )
-        return run(test, environment, system, directory, issued, run_again)
+        return run(test, environment, system, directory, issued, run_again, renew)
 
 
 def _renew(test: Test, clock_base: str, directory: RunDirectory, say: Say, number: int) -> tuple[Environment, System]:

@@ -22,7 +22,6 @@ from splitbrain.harness.run import monitors
 from splitbrain.harness.run.files.crashes import keep_crashes
 from splitbrain.harness.run.operations.data import list_data_warnings
 from splitbrain.harness.run.operations.driver import Worker
-from splitbrain.harness.run.rounds.first_start import FirstStartCrash
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.systems.program import find_programs
 from splitbrain.harness.systems.run_state import finish_clients
@@ -36,28 +35,20 @@ async def start_nodes(session: Session) -> None:
     await session.cluster.setup()
 
 
-async def form_cluster(session: Session, first_start: FirstStartCrash | None) -> bool:
-    """Wait until the started nodes are a healthy cluster, and begin to monitor them.
-
-    Returns False if a crash in the first start kept the cluster from forming, which is a finding. If an undisturbed
-    cluster does not form, nothing can be tested, and this raises `EnvironmentFailure`.
-    """
+def prepare_forming(session: Session) -> None:
+    """Do what needs started nodes, but no cluster. Raises `UsageError` if a fault names a role that the nodes lack."""
     observations = session.observations
     for spec in session.fault_specs:
         require_known_role(spec.name, spec.given, session.environment.roles())
     if session.policy.watches_exits and observations.exit_policy.fails_on_signals:
         observations.exits = session.cluster.exits.seen  # so that a crash is reported even if the run is aborted
 
-    if first_start is not None and await first_start.crash():
-        if not await first_start.form_after_crash():
-            return False
-    elif problem := await session.cluster.form(session.test.timeouts.startup_timeout):
-        raise EnvironmentFailure(problem)
 
-    observations.leadership = session.cluster.leadership
+async def watch_cluster(session: Session) -> None:
+    """Record what a cluster that has formed runs, and begin to monitor its nodes."""
+    session.observations.leadership = session.cluster.leadership
     await _identify_programs(session)
     _start_monitors(session)
-    return True
 
 
 async def _identify_programs(session: Session) -> None:

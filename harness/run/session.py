@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.checks.custom import build_unknown_row
 from splitbrain.harness.checks.exit_policy import ExitPolicy
-from splitbrain.harness.checks.observations import Round, RunObservations
+from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.successes import SuccessTable
 from splitbrain.harness.cleanup.undo_log import FileUndoLog, NullUndoLog
 from splitbrain.harness.cluster.base import Cluster
@@ -14,16 +14,11 @@ from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.generator.explicit import ScheduledOperation
-from splitbrain.harness.nemesis.player import Played
-from splitbrain.harness.nemesis.scenario import (
-    WaitForUpdate,
-    awaits_first_update,
-)
+from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.run.operations.data import create_workload
 from splitbrain.harness.run.operations.fail_fast import ViolationWatch
 from splitbrain.harness.run.operations.keys import KeyScope
-from splitbrain.harness.run.rounds.scripts import RoundSource
 from splitbrain.harness.store import RunDirectory
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.checks import list_checks
@@ -43,8 +38,7 @@ class Session:
         directory: RunDirectory,
         recorder: HistoryFile,
         issued: list[ScheduledOperation] | None = None,
-        source: RoundSource | None = None,
-        control: RunObservations | None = None,
+        fault_specs: tuple[NemesisSpec, ...] | None = None,
     ) -> None:
         self.test = test
         self.environment = environment
@@ -53,13 +47,10 @@ class Session:
         self.recorder = recorder
         self.issued = issued
         """A list to which the main phase appends the clients' operations, if the caller wants them."""
-        self.source = source
-        """Supplies the steps of each round. Without a source, faults are random or follow the test's schedule."""
-        self.control = control
-        """If this cluster is crashed in its first start, the observations of a cluster that started undisturbed."""
 
         self.policy = environment.policy
-        self.fault_specs = test.nemesis if source is None else source.fault_specs
+        self.fault_specs = test.nemesis if fault_specs is None else fault_specs
+        """The faults that may be injected. A scenario has its own."""
         self.cluster = Cluster(environment, system)
         self.cluster.members.may_linger = test.behaviour.members_linger
         self.system_version = SystemVersion(test.system, system)
@@ -70,7 +61,7 @@ class Session:
         """The workload, if the test has audits and the workload can take part."""
         if test.behaviour.audit != "never" and isinstance(self.workload, Auditable) and self.workload.is_auditable:
             self.audited_workload = self.workload
-            self.observations.successes = SuccessTable(test, self.workload, control.successes if control else None)
+            self.observations.successes = SuccessTable(test, self.workload)
         self.violation_watch = ViolationWatch(test, self.cluster, self.workload, recorder)
 
         self.undo_log: FileUndoLog | NullUndoLog = NullUndoLog()
@@ -91,7 +82,6 @@ class Session:
             probe_spans=self.recorder.probe_spans,
             downtime=self.cluster.ledger.downtime,
             excuses=self.cluster.ledger.excuses,
-            substitutions=() if self.source is None else self.source.substitutes.substitutions,
             custom_checks={check.name: build_unknown_row(check.name, not_run) for check in list_checks(system)},
         )
 
@@ -125,23 +115,6 @@ class Session:
     def record_skipped(self, name: str, reason: str) -> None:
         """Record why a fault or a profile was not tested."""
         self.observations.skipped = {**self.observations.skipped, name: reason}
-
-    def record_round(self, timing: Round, played: Played) -> None:
-        """Record a round that ends now. `timing` has its beginning and the order of its nodes."""
-        assert self.source is not None
-        observations = self.observations
-        steps = tuple(map(str, played.steps)) if self.source.records_steps else ()
-        end_s = self.environment.now_ns() / 1e9
-        observations.rounds = [*observations.rounds, Round(timing.begin, end_s, timing.nodes, played.problem, steps)]
-
-        has_crashed_after_first_update = awaits_first_update(played.steps) and not played.problem
-        if played.point is not None or has_crashed_after_first_update:
-            observations.hits += 1
-
-        has_failed_first_step = played.problem and not played.completed
-        match played.steps:
-            case [WaitForUpdate(), *_] if self.test.profile and has_failed_first_step:
-                observations.missing_update = f"an episode could not begin, without any active fault: {played.problem}"
 
     def close_history(self) -> None:
         """Flush and close the history. If that fails, the run counts as aborted."""

@@ -7,10 +7,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.observations import measure_rounds
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
-from splitbrain.harness.run.rounds.scripts import measure_rounds
 from splitbrain.harness.shrink.comparison import count_counterexample
 from splitbrain.harness.shrink.summary import SUMMARY, SavedRun, Summary
 from splitbrain.harness.store import RunDirectory, save

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.checks.exercised import POINT, Request
 from splitbrain.harness.checks.judge import Results, add_warnings
-from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import KILLED, SHUT_DOWN, UPGRADED
 from splitbrain.harness.definition import profiles
@@ -49,7 +49,7 @@ from splitbrain.harness.nemesis.scenario import (
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.run.rounds.retries import assign_blame
-from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS, measure_rounds
+from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS
 from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
 from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import RunDirectory
@@ -65,14 +65,14 @@ _MIN_GUESS_S = 1.0
 _UNAIMED_SHARE = 1 / 3
 """The share of the episodes of `points-actions` that disturb an action without waiting for a point."""
 
-_SPARED_CONTROL_SHARE = 1 / 2
-"""The share of runs whose control keeps its power, if a loss has failed there but is not avoided.
+_SPARED_SHARE = 1 / 2
+"""The share of runs whose undisturbed cluster keeps its power, if a loss has failed there but is not avoided.
 
 That power failure precedes all points of the first start, so it could otherwise end every run before any is tried.
 """
 
 
-class ExploredRounds:
+class ExploredScripts:
     """See `RoundSource`. One instance serves all clusters of a run that crashes first starts.
 
     The first episodes retry the points that have failed: in a campaign all that it has not seen fail, and otherwise
@@ -161,7 +161,7 @@ class ExploredRounds:
         upgraded = {down.node for down in cluster.ledger.downtime if down.cause == UPGRADED}
         self._has_upgraded_all = upgraded.issuperset(self._test.nodes)
         self._aim = None
-        if retry := self._choose_retry(self._memory.read(), is_control=False):
+        if retry := self._choose_retry(self._memory.read(), is_undisturbed=False):
             self._action = retry.action
             return None
         # If only `upgrade` is possible and every node has had it, the episode says that it cannot be started.
@@ -176,7 +176,7 @@ class ExploredRounds:
             return episodes.disturb_action(self._action)
         return None
 
-    async def choose_control_script(self, cluster: Cluster) -> Script | None:
+    async def choose_undisturbed_script(self, cluster: Cluster) -> Script | None:
         """Learn the points of the first start, and cut the power after it, unless the nodes have written nothing."""
         if (points := cluster.environment.points) is None:
             return None
@@ -187,9 +187,9 @@ class ExploredRounds:
             has_data_to_lose = passed and self._has_updates
             crashes = [crash for crash in self._crashes if crash != KILL] if has_data_to_lose else []
             has_failed_before = any(failure.point == FIRST_UPDATES for failure in sweep.failures)
-            if has_failed_before and self.random.random() < _SPARED_CONTROL_SHARE:
+            if has_failed_before and self.random.random() < _SPARED_SHARE:
                 crashes = []
-            retry = self._choose_retry(sweep, is_control=True)
+            retry = self._choose_retry(sweep, is_undisturbed=True)
             self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
         if self._aim is None:
             return None
@@ -232,18 +232,18 @@ class ExploredRounds:
 
     def _choose_aim(self) -> Aim:
         with self._memory.open() as sweep:
-            if retry := self._choose_retry(sweep, is_control=False):
+            if retry := self._choose_retry(sweep, is_undisturbed=False):
                 self._action = retry.action
                 return retry
             aim = self._avoid_failures(sweep).choose(self._sweep_name, self._activity, self._crashes, self.random)
         return replace(aim, action=self._action)
 
-    def _choose_retry(self, sweep: Sweep, is_control: bool) -> Aim | None:
+    def _choose_retry(self, sweep: Sweep, is_undisturbed: bool) -> Aim | None:
         """Return the aim of the next failed point that this episode can retry, if there is one."""
 
         def can_retry(failure: FailedPoint) -> bool:
-            # The power failure after the first updates is played on the control, and nothing else is.
-            fits_cluster = (failure.point == FIRST_UPDATES) == is_control
+            # The power failure after the first updates is played on the undisturbed cluster, and nothing else is.
+            fits_cluster = (failure.point == FIRST_UPDATES) == is_undisturbed
             if self._profile == profiles.ACTIONS and failure.action not in self._actions:
                 return False
             lacks_stress = failure.is_stressed and not self._is_stressed

@@ -6,19 +6,19 @@ from collections.abc import Sequence
 from random import Random
 
 from splitbrain.harness.checks.judge import Results
-from splitbrain.harness.checks.observations import Round
+from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, list_specs, split_rounds
 from splitbrain.harness.nemesis.selection import RecurringFault
-from splitbrain.harness.run.rounds.scripts import needs_another_round
+from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS
 from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
 
 
-class ScenarioRounds:
-    """See `RoundSource`. A scenario with a step that is not possible is refused, so nothing can be in its way."""
+class ScenarioScripts:
+    """The `ScriptSource` of a scenario. It has no obstacles, since a step that is not possible is refused."""
 
     def __init__(self, test: Test) -> None:
         self._rounds = split_rounds(test.steps)
@@ -37,7 +37,7 @@ class ScenarioRounds:
             return self.substitutes.choose_script()
         return Script(self._rounds[self._count % len(self._rounds)])
 
-    async def choose_control_script(self, cluster: Cluster) -> None:
+    async def choose_undisturbed_script(self, cluster: Cluster) -> None:
         return None
 
     def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
@@ -53,4 +53,5 @@ class ScenarioRounds:
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         is_unfinished = self.substitutes.is_pending or self._count < len(self._rounds)
-        return is_unfinished or needs_another_round(rounds, self._time_limit_s)
+        is_unplayed = len(rounds) < MAX_INCOMPLETE_ROUNDS and all(played.problem for played in rounds)
+        return is_unfinished or is_unplayed or measure_rounds(rounds) < self._time_limit_s

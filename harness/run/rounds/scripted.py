@@ -1,14 +1,14 @@
-"""The loop over rounds: play the steps, heal the cluster, read the keys and check the history, until a round fails."""
+"""Rounds that play the steps of a scenario or of an episode. The history is checked after each, until one fails."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import closing
+from collections.abc import Mapping, Sequence
 
-import msgspec
+from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import judge
+from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.wanted import has_wanted
 from splitbrain.harness.cluster.ledger import RECOVERY
@@ -16,15 +16,15 @@ from splitbrain.harness.definition import profiles
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.player import Played, ScenarioPlayer, Script
-from splitbrain.harness.nemesis.scenario import (
-    awaits_first_update,
-)
-from splitbrain.harness.run.actors import Actors, create_player, probe_undisturbed_cluster
+from splitbrain.harness.nemesis.scenario import WaitForUpdate, awaits_first_update
+from splitbrain.harness.run.actors import Actors, probe_undisturbed_cluster
 from splitbrain.harness.run.final_phase import FinalPhase
 from splitbrain.harness.run.lifecycle import collect_exits, fetch_logs
 from splitbrain.harness.run.operations.fail_fast import is_due_for_check
-from splitbrain.harness.run.rounds.first_start import FirstStartCrash, choose_script_after_start
-from splitbrain.harness.run.rounds.scripts import RoundPlayer, RoundSource
+from splitbrain.harness.run.rounds.player import RoundPlayer, create_player
+from splitbrain.harness.run.rounds.scripts import ScriptSource
+from splitbrain.harness.run.rounds.source import RoundSource, Step
+from splitbrain.harness.run.rounds.timed import TimedRound
 from splitbrain.harness.run.session import Session
 from splitbrain.harness.workloads.pace import Pace
 
@@ -38,154 +38,141 @@ _EXCEPTION_PERIOD = 4
 """One round in this many differs from the others in how many updates a key gets."""
 
 
-async def try_rounds(
-    session: Session, actors: Actors, final_phase: FinalPhase, first_start: FirstStartCrash | None
-) -> bool:
-    """Play the test's rounds. Return False if it has none, or if random faults must take their place.
+class ScriptedRounds(RoundSource):
+    """The rounds that play the scripts of a `ScriptSource` on one cluster."""
 
-    Raises `UsageError` if the user has named a profile that is not possible.
-    """
-    test = session.test
-    source = session.source
-    if source is None:
-        return False
+    def __init__(self, session: Session, scripts: ScriptSource) -> None:
+        super().__init__(session)
+        self._scripts = scripts
+        self._player: ScenarioPlayer | None = None
+        self._timing = Round(0, 0)
+        """The beginning of the current round, and the order of its nodes."""
+        self._played = Played()
+        self._is_early_crash = False
+        """Whether the round crashes a new cluster right after its first update, before it has synced much."""
+        self._has_failed = False
+        self._checked_length = 0
+        """The length of the history when it was last checked."""
+        session.observations.substitutions = scripts.substitutes.substitutions  # the list grows during the run
 
-    obstacle = await source.find_obstacle(session.cluster, actors.faults)
-    if obstacle is None:
-        await _RoundLoop(session, source, actors, final_phase, first_start).run()
-        if not session.workload.is_repeatable:
-            return True
+    # -- random faults as a substitute
+
+    async def replace_if_impossible(self, actors: Actors) -> RoundSource:
+        """Raises `UsageError` if the user has named a profile that is not possible."""
+        test = self._session.test
+        obstacle = await self._scripts.find_obstacle(self._session.cluster, actors.faults)
+        if obstacle is None:
+            return self
+        if test.names_profile:
+            raise UsageError(f"--nemesis explore:{test.profile}: not possible: {obstacle}")
+        return self._give_up(actors, obstacle)
+
+    async def find_successor(self, actors: Actors) -> RoundSource | None:
+        if not self._session.workload.is_repeatable:
+            return None
         # Some obstacles show only in the rounds, for example that no crash point is ever reached.
-        obstacle = await source.find_obstacle(session.cluster, actors.faults)
-        if not obstacle:
-            return True
-        session.begin_next_round()
-    elif test.names_profile:
-        raise UsageError(f"--nemesis explore:{test.profile}: not possible: {obstacle}")
+        obstacle = await self._scripts.find_obstacle(self._session.cluster, actors.faults)
+        return self._give_up(actors, obstacle) if obstacle else None
 
-    session.record_skipped(f"profile {test.profile}", obstacle)
-    # Profiles choose their disk faults with care. A system need not survive the other kinds.
-    actors.faults = [fault for fault in actors.faults if fault.fault is not DiskFault]
-    return False
+    def _give_up(self, actors: Actors, obstacle: str) -> RoundSource:
+        session = self._session
+        session.record_skipped(f"profile {session.test.profile}", obstacle)
+        # Profiles choose their disk faults with care. A system need not survive the other kinds.
+        actors.faults = [fault for fault in actors.faults if fault.fault is not DiskFault]
+        return TimedRound(session)
 
+    # -- the main phase
 
-class _RoundLoop(msgspec.Struct):
-    """The rounds on one cluster. Each has a main phase and a final phase, but no closing faults."""
-
-    session: Session
-    source: RoundSource
-    actors: Actors
-    final_phase: FinalPhase
-    first_start: FirstStartCrash | None
-    checked_length: int = 0
-    """The length of the history when it was last checked."""
-
-    async def run(self) -> None:
-        """Play rounds until one fails, or until the source has no more."""
-        session = self.session
-        with closing(create_player(session, self.source, self.actors.nemesis, self.actors.faults)) as player:
-            while True:
-                script = await self._choose_script()
-                is_early_crash = self._is_early_crash(script)
-                played = await self._play_round(player, script, is_early_crash)
-
-                has_failed = await self._has_failed()
-                self.source.note_outcome(played, has_failed)
-                accepts_no_updates = session.observations.missing_update is not None
-                if has_failed:
-                    return
-                if accepts_no_updates:
-                    await self.final_phase.examine_deferred_keys()
-                    await self.final_phase.run_closing_audit()
-                    return
-                if not self._needs_another_round(is_early_crash):
-                    break
-                session.begin_next_round()
-
-        # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
-        has_earlier_keys = session.keys.omits_earlier_rounds
-        if has_earlier_keys:
-            await self.final_phase.examine_all_keys()
-        else:
-            await self.final_phase.examine_deferred_keys()
-        await self.final_phase.examine_after_late_exits()
-        await self.final_phase.run_closing_audit()
-
-    def _is_early_crash(self, script: Script) -> bool:
-        """Return whether the script crashes a new cluster right after its first update, before it has synced much."""
-        return awaits_first_update(script.steps) and not self.session.observations.rounds
-
-    async def _choose_script(self) -> Script:
-        session = self.session
-        if session.test.crashes_first_start:
-            return await choose_script_after_start(session, self.source)
-        return self.source.choose_script(session.cluster, patience_s=session.test.recovery_limit_s / 2)
-
-    async def _play_round(self, player: ScenarioPlayer, script: Script, is_early_crash: bool) -> Played:
-        """Run the phases of one round, and return the outcome of its steps."""
-        session = self.session
+    async def play_round(self, actors: Actors) -> None:
+        session = self._session
         observations = session.observations
-        if session.test.tests_first_start and session.control is None and not is_early_crash:
-            await probe_undisturbed_cluster(session, self.actors)
+        if self._player is None:
+            self._player = create_player(session, self._scripts, actors.nemesis, actors.faults)
+        script = await self._choose_script()
+        self._is_early_crash = awaits_first_update(script.steps) and not observations.rounds
+        if self._has_deferred_probes():
+            await probe_undisturbed_cluster(session, actors)
 
-        operations = session.workload.generator(self._choose_pace(is_early_crash))
-        timing, played = await self._create_round_player(player).play(operations, script)
-        if self.first_start is not None and self.first_start.played is not None:
-            played = self.first_start.played  # the steps that count came before the cluster had formed
+        operations = session.workload.generator(self._choose_pace())
+        self._timing, self._played = await self._create_round_player(actors, self._player).play(operations, script)
         observations.main_phase_ends_ns = [*observations.main_phase_ends_ns, session.environment.now_ns()]
 
-        await self.final_phase.examine_under_lasting_faults()
-        await self.final_phase.heal()
-        await self.final_phase.examine()
-        if self.first_start is not None:  # now, so that the source learns of a failure at its point
-            await self.final_phase.examine_after_late_exits()
-        session.record_round(timing, played)
-        await self.final_phase.run_custom_checks()
-        return played
+    async def _choose_script(self) -> Script:
+        session = self._session
+        return self._scripts.choose_script(session.cluster, patience_s=session.test.recovery_limit_s / 2)
 
-    def _choose_pace(self, is_early_crash: bool) -> Pace:
-        session = self.session
+    def _has_deferred_probes(self) -> bool:
+        """Return whether the round begins with the probes that other tests run before their first round."""
+        return self._session.test.tests_first_start and not self._is_early_crash
+
+    def _choose_pace(self) -> Pace:
+        session = self._session
         pace = session.pace
-        if is_early_crash:
-            return msgspec.structs.replace(pace, rate=min(pace.rate, _EARLY_RATE))
+        if self._is_early_crash:
+            return replace(pace, rate=min(pace.rate, _EARLY_RATE))
         # Of two overlapping updates either may survive, so some rounds give each key only one. At an I/O error that is
         # the rule, since the other writers queue behind the update that is held, and would overwrite it.
         is_exception = (len(session.observations.rounds) + 1) % _EXCEPTION_PERIOD == 0
         updates_once = not is_exception if session.test.profile == profiles.ERRORS else is_exception
-        return msgspec.structs.replace(pace, updates_once=updates_once)
+        return replace(pace, updates_once=updates_once)
 
-    def _create_round_player(self, player: ScenarioPlayer) -> RoundPlayer:
-        session = self.session
+    def _create_round_player(self, actors: Actors, player: ScenarioPlayer) -> RoundPlayer:
+        session = self._session
         # Only under this policy do the final reads require an answer from each node that gave one before the faults.
         has_had_faults = session.keys.omits_earlier_rounds or session.observations.is_first_start
         awaits_all_nodes = session.policy.watches_exits and not has_had_faults
         return RoundPlayer(
             session.cluster,
-            self.actors.driver,
+            actors.driver,
             player,
             session.recorder,
-            self.source.random,
+            self._scripts.random,
             is_cancelled=session.should_end_early,
             client_nodes=len(session.test.client_nodes) if awaits_all_nodes else 0,
         )
 
-    def _needs_another_round(self, was_early_crash: bool) -> bool:
-        session = self.session
-        if was_early_crash:  # clients have hardly worked yet
-            is_wanted = True
-        elif session.test.crashes_first_start:  # the next round needs a new cluster
-            is_wanted = False
-        else:
-            is_wanted = self.source.needs_another_round(session.observations.rounds)
-        return is_wanted and session.workload.is_repeatable
+    def close(self) -> None:
+        if self._player is not None:
+            self._player.close()
 
-    async def _has_failed(self) -> bool:
-        """Return whether a failure is known that ends the rounds: the wanted one, or one that cannot be passed."""
-        session = self.session
+    # -- after each round
+
+    def list_steps_after_round(self) -> Sequence[Step]:
+        return (self._end_round, FinalPhase.run_custom_checks, self._check_round)
+
+    async def _end_round(self, final_phase: FinalPhase) -> None:
+        self._record_round(self._played)
+
+    def _record_round(self, played: Played) -> None:
+        """Record a round that ends now."""
+        session = self._session
         observations = session.observations
-        if not self.final_phase.has_recovered or session.has_ended_early():
-            return True
-        if any(recovery.findings.failures for recovery in observations.recoveries):
+        steps = tuple(map(str, played.steps)) if self._scripts.records_steps else ()
+        end_s = session.environment.now_ns() / 1e9
+        observations.rounds = [
+            *observations.rounds,
+            replace(self._timing, end=end_s, problem=played.problem, steps=steps),
+        ]
+
+        has_crashed_after_first_update = awaits_first_update(played.steps) and not played.problem
+        if played.point is not None or has_crashed_after_first_update:
+            observations.hits += 1
+
+        has_failed_first_step = played.problem and not played.completed
+        match played.steps:
+            case [WaitForUpdate(), *_] if session.test.profile and has_failed_first_step:
+                observations.missing_update = f"an episode could not begin, without any active fault: {played.problem}"
+
+    async def _check_round(self, final_phase: FinalPhase) -> None:
+        self._has_failed = not final_phase.has_recovered or await self._has_failed_check()
+        self._scripts.note_outcome(self._played, self._has_failed)
+
+    async def _has_failed_check(self) -> bool:
+        """Return whether a failure is known that ends the rounds: the wanted one, or one that cannot be passed."""
+        session = self._session
+        observations = session.observations
+        has_failed_under_lasting_faults = any(recovery.findings.failures for recovery in observations.recoveries)
+        if session.has_ended_early() or has_failed_under_lasting_faults:
             return True
         if self._has_final_failure(observations.custom_checks):
             return True
@@ -193,9 +180,9 @@ class _RoundLoop(msgspec.Struct):
         length = len(session.recorder)
         if session.keys.preloaded is not None:
             length -= len(session.keys.preloaded.span)
-        if not is_due_for_check(length, self.checked_length, _SHORT_HISTORY_EVENTS):
+        if not is_due_for_check(length, self._checked_length, _SHORT_HISTORY_EVENTS):
             return False
-        self.checked_length = length
+        self._checked_length = length
         if session.system.fatal_log_patterns or session.system.has_raft_traces:
             await fetch_logs(session)
         await collect_exits(session)
@@ -204,10 +191,36 @@ class _RoundLoop(msgspec.Struct):
         )
 
     def _has_final_failure(self, checks: Mapping[str, Check]) -> bool:
-        test = self.session.test
+        test = self._session.test
         failed = [name for name, check in checks.items() if check.verdict is Verdict.INVALID]
-        # The next round would overwrite a failure of recovery, and a sweep must learn which point each failure had.
+        # A cluster that has not recovered cannot play on, and a sweep must learn which point each failure had.
         can_continue = RECOVERY not in failed and test.profile not in profiles.POINT_PROFILES
         if test.look_for and can_continue:
             return has_wanted(test.look_for, checks)
         return bool(failed)
+
+    def needs_another_round(self) -> bool:
+        if self._has_failed or self._accepts_no_updates:
+            return False
+        # After an early crash, clients have hardly worked yet.
+        is_wanted = self._is_early_crash or self._has_more_scripts()
+        return is_wanted and self._session.workload.is_repeatable
+
+    def _has_more_scripts(self) -> bool:
+        return self._scripts.needs_another_round(self._session.observations.rounds)
+
+    @property
+    def _accepts_no_updates(self) -> bool:
+        return self._session.observations.missing_update is not None
+
+    # -- after the last round
+
+    def list_closing_steps(self) -> Sequence[Step]:
+        if self._has_failed:
+            return ()
+        if self._accepts_no_updates:
+            return (FinalPhase.examine_deferred_keys, FinalPhase.run_closing_audit)
+        # Each round has read only its own keys, but it may have destroyed the data of an earlier round.
+        has_earlier_keys = self._session.keys.omits_earlier_rounds
+        examine_keys = FinalPhase.examine_all_keys if has_earlier_keys else FinalPhase.examine_deferred_keys
+        return (examine_keys, FinalPhase.examine_after_late_exits, FinalPhase.run_closing_audit)

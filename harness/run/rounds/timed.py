@@ -1,4 +1,4 @@
-"""The main phase of a run without rounds: clients work while faults come at random, or as a schedule says."""
+"""The single round of a test whose faults come at random times, or at the times of a schedule."""
 
 from __future__ import annotations
 
@@ -22,21 +22,37 @@ from splitbrain.harness.nemesis import explicit_schedule, random_schedule
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nemesis.triggers import TriggerScheduler
 from splitbrain.harness.run.actors import Actors
+from splitbrain.harness.run.final_phase import FinalPhase
+from splitbrain.harness.run.rounds.source import RoundSource, Step
 from splitbrain.harness.run.session import Session
 
 
-async def run_main_phase(session: Session, actors: Actors) -> None:
-    """Run the workload under all faults except the lasting ones."""
-    test = session.test
-    observations = session.observations
-    random = Random(f"{test.seed}/events")
-    triggers = TriggerScheduler(session.environment, actors.nemesis, random, test.time_limit_s, session.has_ended_early)
-    await triggers.run_during(_drive_workload(session, actors, triggers), actors.transient_faults, test.schedule)
+class TimedRound(RoundSource):
+    """One round that lasts until the time limit."""
 
-    observations.substitutions = [*observations.substitutions, *triggers.substitutions]
-    # The checks assume that the main phase ended at the time limit, unless they are told otherwise.
-    if session.has_ended_early() or test.max_operations or explicit_schedule.has_open_end(test.schedule or ()):
-        observations.main_phase_ends_ns = [session.environment.now_ns()]
+    async def play_round(self, actors: Actors) -> None:
+        session = self._session
+        test = session.test
+        environment = session.environment
+        observations = session.observations
+        random = Random(f"{test.seed}/events")
+        triggers = TriggerScheduler(environment, actors.nemesis, random, test.time_limit_s, session.has_ended_early)
+        await triggers.run_during(_drive_workload(session, actors, triggers), actors.transient_faults, test.schedule)
+
+        observations.substitutions = [*observations.substitutions, *triggers.substitutions]
+        # The checks assume that the main phase ended at the time limit, unless they are told otherwise.
+        if session.has_ended_early() or test.max_operations or explicit_schedule.has_open_end(test.schedule or ()):
+            observations.main_phase_ends_ns = [environment.now_ns()]
+
+    def list_closing_steps(self) -> Sequence[Step]:
+        return (
+            FinalPhase.restart_and_examine,
+            FinalPhase.examine_deferred_keys,
+            FinalPhase.examine_after_late_exits,
+            FinalPhase.close_nemesis,
+            FinalPhase.run_custom_checks,
+            FinalPhase.run_closing_audit,
+        )
 
 
 async def _drive_workload(session: Session, actors: Actors, triggers: TriggerScheduler) -> None:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.observations import measure_rounds
 from splitbrain.harness.definition.test import MAX_SEED, Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError
@@ -24,7 +25,6 @@ from splitbrain.harness.nodes.warnings import Warnings
 from splitbrain.harness.replay.recurrence import confidence_interval
 from splitbrain.harness.run.files.nodes import remove_node_data
 from splitbrain.harness.run.launch import run_test
-from splitbrain.harness.run.rounds.scripts import measure_rounds
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.comparison import count_counterexample
 from splitbrain.harness.shrink.real_nodes.candidate import Candidate
