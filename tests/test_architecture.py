@@ -432,21 +432,33 @@ def test_a_run_prints_only_progress_without_storing_it():
     }
 
 
-def test_only_one_class_words_a_warning_and_only_one_function_puts_it_in_the_results():
+def test_only_one_class_words_a_warning():
     def is_warning(node):
         return isinstance(node, ast.Constant) and str(node.value).lower().startswith("warning:")
 
     assert find_files([*RUN_FOLDERS, "definition"], is_warning) == {"nodes/warnings.py"}
-    assert find_functions(RUN_FOLDERS, replaces("warnings")) == {"checks/judge.py:add_warnings"}
+
+
+def test_the_results_are_built_once():
+    """Only what is known after the results exist may be added: by a wrapper, by a second run, or about their text."""
+    assert find_functions(["."], lambda node: is_call_of(node, "Results")) == {"checks/results.py:build_results"}
+
+    def amends_results(node):
+        return is_call_of(node, "replace") and node.args and ast.unparse(node.args[0]) == "results"
+
+    assert find_functions(RUN_FOLDERS, amends_results) == {
+        *("checks/results.py:add_doubts", "checks/results.py:add_warning"),
+        *("run/runner.py:_compare_with_second_run", "run/runner.py:_locate_variables"),
+    }
 
 
 def test_only_a_doubt_in_the_ledger_takes_back_a_verdict():
     after_checkers = {*RUN_FOLDERS} - {"workloads"}  # a workload's `check` is what gives a history its verdict
     assert find_functions(after_checkers, replaces("verdict", "checks")) == {
         "checks/doubts.py:_apply",
-        "checks/judge.py:add_doubts",
+        "checks/results.py:add_doubts",
     }
-    judging = find_files(RUN_FOLDERS, lambda node: is_call_of(node, "Check", "Results"))
+    judging = find_files(RUN_FOLDERS, lambda node: is_call_of(node, "Check", "Judgement"))
     assert {file.partition("/")[0] for file in judging} == {"checks"}
     assert find_files(["."], lambda node: is_call_of(node, "Excuse", "Downtime")) == {"cluster/ledger.py"}
 

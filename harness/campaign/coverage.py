@@ -7,10 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from splitbrain.harness.checks.exercised import OMISSIONS, PointRow, list_warnings, rank_points, sum_point_rows
+from splitbrain.harness.checks.exercised import OMISSIONS, PointRow, list_coverage_gaps, rank_points, sum_point_rows
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.definition.profiles import ELECTIONS, PROFILES
+from splitbrain.harness.gaps import derive_warnings
 from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Row
@@ -49,7 +50,7 @@ def _measure_system(rows: Sequence[Row]) -> SystemCoverage:
     profiles = Counter(row.profile for row in rows if row.profile is not None)
     points = sum_points(rows)
     lacks_failover = any(row.expects_failover for row in rows) and not any(failovers)
-    warnings = _sum_warnings(rows) | list_warnings(lacks_failover, ELECTIONS in profiles, points)
+    warnings = _sum_warnings(rows) | derive_warnings(list_coverage_gaps(lacks_failover, ELECTIONS in profiles, points))
     return SystemCoverage(
         failovers=min(sum(failovers), MAX_INTEGER) if failovers else None,
         profiles=dict(sorted(profiles.items())),

@@ -28,16 +28,7 @@ def _apply(name: str, check: Check, doubts: Sequence[Excuse]) -> Check:
         reason = f"{doubt.reason}; so this is not held against the system: {check.reason}"
         return replace(check, verdict=Verdict.UNKNOWN, reason=reason)
 
-    # The latest doubt is the most basic one, since the teardown finds out whether the layers have worked at all.
-    for doubt in reversed(doubts):
-        if name in (doubt.untested or ()):
-            return Check(Verdict.UNKNOWN, f"inconclusive: {doubt.reason}")
     for doubt in doubts:
         if check.verdict is Verdict.UNKNOWN and name in doubt.checks and doubt.reason not in check.reason:
             return replace(check, reason=f"{check.reason}; {doubt.reason}")
     return check
-
-
-def is_untested(name: str, excuses: Sequence[Excuse]) -> bool:
-    """Return whether a doubt keeps the check with this name from being valid."""
-    return any(name in (excuse.untested or ()) for excuse in excuses)

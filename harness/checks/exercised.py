@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.safety.untrusted import MAX_INTEGER, Count
 
 FAULT = "fault"
@@ -54,20 +55,36 @@ class PointRow(msgspec.Struct, frozen=True):
     hit: Count = 0
 
 
-def list_warnings(lacks_failover: bool, has_explored: bool, points: Sequence[PointRow] | None) -> dict[str, str]:
-    """Return the warnings by topic: `leader` and `files`. `points` is None without the disk layer."""
-    warnings = {}
+def report_unmet(kind: str, name: str, reason: str, is_required: bool = False) -> Gap:
+    """Return the gap for a request that did not happen."""
+    return Gap(Effect.GATE_UNKNOWN if is_required else Effect.NOTE, name, reason, request=kind)
+
+
+def derive_request(outcome: Request | Gap) -> Request:
+    """Return the stored form of a request, whether it was met or not."""
+    if isinstance(outcome, Request):
+        return outcome
+    return Request(outcome.request, outcome.topic, outcome.effect is Effect.GATE_UNKNOWN, skipped=str(outcome))
+
+
+def report_omission(topic: str, advice: str) -> Gap:
+    return Gap(Effect.WARN_IF_ALL_RUNS, topic, OMISSIONS[topic], advice)
+
+
+def list_coverage_gaps(lacks_failover: bool, has_explored: bool, points: Sequence[PointRow] | None) -> list[Gap]:
+    """Return the gaps with the topics `leader` and `files`. `points` is None without the disk layer."""
+    gaps = []
     if lacks_failover:
         if has_explored:
             advice = "raise --time-limit, or set `has_failover = False` in the adapter if no other node can take over"
         else:
             advice = "use --nemesis explore, or a longer --interval"
-        warnings["leader"] = f"the leader never changed, so failover was not tested; {advice}"
+        gaps.append(Gap(Effect.WARN, "leader", "the leader never changed, so failover was not tested", advice))
     if points is not None and not any(_may_compact(row.point) for row in points):
         advice = "make them frequent with --tuning or the adapter's `stress_settings`, or raise --time-limit"
         problem = "no file was renamed, deleted or truncated, so snapshots and compaction may be untested"
-        warnings["files"] = f"{problem}; {advice}"
-    return warnings
+        gaps.append(Gap(Effect.WARN, "files", problem, advice))
+    return gaps
 
 
 def _may_compact(point: str) -> bool:

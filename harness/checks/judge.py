@@ -1,4 +1,4 @@
-"""Run all checks on a finished run, and combine them into its results: the verdict, the reason and the statistics."""
+"""Run all checks on one cluster of a run, and combine them into a verdict."""
 
 from __future__ import annotations
 
@@ -8,13 +8,12 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 
 import msgspec
-from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.checkers.history.display import ERASE
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.checks.audit import Audit
 from splitbrain.harness.checks.bypass import describe_bypass
+from splitbrain.harness.checks.completeness import apply_gaps, find_closing_gap, is_untested
 from splitbrain.harness.checks.coverage import (
     ErrorShare,
     check_stats,
@@ -22,124 +21,64 @@ from splitbrain.harness.checks.coverage import (
     find_last_error,
     is_timeout_error,
 )
-from splitbrain.harness.checks.doubts import apply_doubts, is_untested
+from splitbrain.harness.checks.doubts import apply_doubts
 from splitbrain.harness.checks.exercised import PointRow, Request
 from splitbrain.harness.checks.exit_policy import find_unexplained_exits
-from splitbrain.harness.checks.findings import Findings, add_findings, merge_audits
+from splitbrain.harness.checks.findings import Findings, add_findings
 from splitbrain.harness.checks.history import check_history
 from splitbrain.harness.checks.invariants import check_raft_invariants
 from splitbrain.harness.checks.logs import check_log_patterns
 from splitbrain.harness.checks.node_exits import ExitRow, check_exits, exit_rows
-from splitbrain.harness.checks.observations import Round, RunObservations
+from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check, explain_failure
 from splitbrain.harness.checks.points import find_last_hit, list_point_rows, name_point, name_unsynced_files
 from splitbrain.harness.checks.recovery import check_recovery
-from splitbrain.harness.checks.requests import Requests, list_layers
+from splitbrain.harness.checks.requests import Requests
 from splitbrain.harness.checks.wanted import is_wanted_exit, put_wanted_first
 from splitbrain.harness.clients.deletes import REMOVE
 from splitbrain.harness.cluster.exits import Exit
-from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY, Downtime, Excuse
-from splitbrain.harness.definition.builder import format_command
-from splitbrain.harness.definition.spellings import Spellings
+from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVERY
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.gaps import Gap
 from splitbrain.harness.nemesis.history import recorded_faults
 from splitbrain.harness.nemesis.impact import FaultRow, fault_rows
-from splitbrain.harness.nodes.runtime import Origin
-from splitbrain.harness.nodes.warnings import Warnings
-from splitbrain.harness.safety.variables import Occurrence
 from splitbrain.harness.systems.checks import HasCaveats
-from splitbrain.harness.systems.program import Program
 
 SAFETY_CHECKS = ("linearizable", "invariants")
 SYSTEM_CHECKS = (*SAFETY_CHECKS, RECOVERY, EXITS, LOGS)
 """The built-in checks that can blame the system. The others are about the test."""
 
 
-class EarlierCluster(msgspec.Struct, frozen=True):
-    """The record of a cluster that passed before the run's last one. Its times count from its own start."""
+class Judgement(msgspec.Struct, frozen=True, kw_only=True):
+    """The verdict on one cluster, with all that it rests on. `checks.results` explains the fields that are stored."""
 
+    observations: RunObservations
+    verdict: Verdict
+    checks: Mapping[str, Check]
+    deciding_check: str
+    last_point: str | None
     operations: Mapping[str, int]
+    errors: Sequence[ErrorShare]
     faults: Sequence[FaultRow]
     exits: Sequence[ExitRow]
-    downtime: Sequence[Downtime]
-    excuses: Sequence[Excuse]
+    points: Sequence[PointRow] | None
+    profile: str | None
+    requests: Sequence[Request | Gap]
+    """What was asked of the cluster. A request that was not met is a gap."""
+    gaps: Sequence[Gap]
+    """The other gaps that the ledger and the checks know of."""
 
+    @property
+    def reason(self) -> str:
+        return self.checks[self.deciding_check].reason
 
-class Results(msgspec.Struct, frozen=True):
-    """The content of `results.json`.
-
-    - `deciding_check` names the check that gave the `reason` and `is_out_of_memory`.
-    - `names_dirty_reads` is false in the results of earlier releases, which gave these the signature of a loss.
-    - `digest` is equal for two simulated runs that behaved identically, and None on real nodes.
-    - `lines` has the line count of each checked file, so that a truncated copy is detected.
-    - `began_ns` is the time in the history to which scheduled faults and operations are relative.
-    - `exits` lists the exits of nodes that no fault explains.
-    - `rounds` are the rounds of a scenario.
-    - `ended_early` is the time in the history, in seconds, at which `--fail-fast` saw a violation.
-    - `versions` has the versions of Python and of the libraries of a simulated program.
-    - `is_repeatable` says whether a second run of a failed simulated program had the same digest.
-    - `layers` lists the layers that the faults need and the environment has, even if this machine lacks them.
-    - `points` are the crash points of a run with the disk layer, and `last_point` is the last hit before a failure.
-    - `profile` is the profile of `explore` that the run really had.
-    - `leader_changes` counts the elections in the logs, and `failovers` how often another node was seen to take over.
-    - `images` has the id of the image of each Compose service, or of each image that the adapter names.
-    - `requests` says what was asked and what happened.
-    - `downtime` and `excuses` come from `cluster.ledger`, and `variables` from `stored_runs.occurrences`.
-    - `settings` are the settings of the system that were given or drawn.
-    - `audit` says what clients looked at after the last fault.
-    - `earlier_clusters` are the other clusters of a run that crashes first starts.
-    - `omissions` has advice for each of the `exercised.OMISSIONS` that applies.
-    - `preloaded` counts the keys that were written before the first fault.
-    """
-
-    verdict: Verdict
-    reason: str
-    checks: Mapping[str, Check]
-    operations: Mapping[str, int]
-    faults: Sequence[FaultRow]
-    skipped: Mapping[str, str]
-    leader_changes: int | None
-    seed: int
-    version: str
-    command: str
-    digest: str | None = None
-    origin: Origin | None = None
-    system_version: str = ""
-    programs: Mapping[str, Program] = {}
-    lines: Mapping[str, int] = {}
-    tested: str = ""
-    errors: Sequence[ErrorShare] = ()
-    began_ns: int | None = None
-    spellings: Spellings = Spellings()
-    is_out_of_memory: bool = False
-    exits: Sequence[ExitRow] = ()
-    layers: Sequence[str] = ()
-    rounds: Sequence[Round] | UnsetType = UNSET
-    ended_early: float | UnsetType = UNSET
-    versions: Mapping[str, str] | UnsetType = UNSET
-    is_repeatable: bool | UnsetType = UNSET
-    points: Sequence[PointRow] | UnsetType = UNSET
-    profile: str | UnsetType = UNSET
-    failovers: int | UnsetType = UNSET
-    expects_failover: bool = False
-    warnings: Mapping[str, str] = {}
-    images: Mapping[str, str] | UnsetType = UNSET
-    requests: Sequence[Request] = ()
-    downtime: Sequence[Downtime] = ()
-    excuses: Sequence[Excuse] = ()
-    settings: Mapping[str, str] | UnsetType = UNSET
-    variables: Sequence[Occurrence] | UnsetType = UNSET
-    deciding_check: str | UnsetType = UNSET
-    last_point: str | UnsetType = UNSET
-    audit: Audit | UnsetType = UNSET
-    earlier_clusters: Sequence[EarlierCluster] | UnsetType = UNSET
-    omissions: Mapping[str, str] | UnsetType = UNSET
-    preloaded: int | UnsetType = UNSET
-    names_dirty_reads: bool = False
+    @property
+    def has_formed(self) -> bool:
+        return self.observations.leadership is not None
 
     @property
     def failed_checks(self) -> dict[str, Check]:
-        return {name: check for name, check in self.checks.items() if check.verdict == Verdict.INVALID}
+        return {name: check for name, check in self.checks.items() if check.verdict is Verdict.INVALID}
 
 
 def _do_nothing() -> None:
@@ -147,14 +86,9 @@ def _do_nothing() -> None:
 
 
 def judge(
-    test: Test,
-    observations: RunObservations,
-    events: Sequence[Event],
-    leader_changes: int | None,
-    run: str = "RUN",
-    on_violation: Callable[[], None] = _do_nothing,
-) -> Results:
-    """Run all checks and return the results. `run` is the run's directory, for the command that repeats it.
+    test: Test, observations: RunObservations, events: Sequence[Event], on_violation: Callable[[], None] = _do_nothing
+) -> Judgement:
+    """Run all checks on the history and the observations of one cluster.
 
     Calls `on_violation`, possibly several times, once the run is known to be invalid, before any further check that may
     take long.
@@ -168,6 +102,9 @@ def judge(
 
     checks = _run_checks(test, observations, events, exits, requests, on_violation)
     checks = _amend_checks(checks, test, observations, events, exits)
+    closing_gap = find_closing_gap(test, observations, checks)
+    closing_gaps = [] if closing_gap is None else [closing_gap]
+    checks = apply_gaps(checks, closing_gaps)
     last_hit = find_last_hit(faults, observations.rounds)
     if last_hit is not None:
         checks = name_point(checks, last_hit)
@@ -179,75 +116,21 @@ def judge(
     verdict = merge(check.verdict for check in checks.values())
     if verdict is Verdict.INVALID:
         on_violation()
-    deciding = _find_deciding_check(checks, verdict, observations, events)
     operations = count_operations(events)
-    results = Results(
+    return Judgement(
+        observations=observations,
         verdict=verdict,
-        deciding_check=deciding,
-        names_dirty_reads=True,
-        reason=checks[deciding].reason,
-        is_out_of_memory=checks[deciding].is_out_of_memory,
-        last_point=last_hit.point.name if last_hit and verdict is Verdict.INVALID else UNSET,
         checks=checks,
+        deciding_check=_find_deciding_check(checks, verdict, observations, events),
+        last_point=last_hit.point.name if last_hit and verdict is Verdict.INVALID else None,
         operations=operations,
         errors=error_shares(events, operations["total"]),
-        tested=test.tested,
         faults=faults,
         exits=exit_rows(exits, observations.exit_policy),
-        requests=requests.rows,
-        skipped=requests.skipped,
-        profile=requests.profile or UNSET,
-        layers=list_layers(test),
-        leader_changes=leader_changes,
-        seed=test.seed,
-        version=test.version,
-        command=format_command(test, run),
-    )
-    return _add_observations(results, observations)
-
-
-def add_doubts(results: Results, doubts: Sequence[Excuse]) -> Results:
-    """Return the results with further doubts in their ledger, and with the verdict that then remains."""
-    checks = apply_doubts(results.checks, doubts)
-    verdict = merge(check.verdict for check in checks.values())
-    preferred = [results.deciding_check] if results.deciding_check else []
-    deciding = next(name for name in (*preferred, *checks) if checks[name].verdict is verdict)
-    return msgspec.structs.replace(
-        results,
-        checks=checks,
-        verdict=verdict,
-        deciding_check=deciding,
-        reason=checks[deciding].reason,
-        last_point=results.last_point if verdict is Verdict.INVALID else UNSET,
-        excuses=[*results.excuses, *doubts],
-    )
-
-
-def add_warnings(results: Results, added: Mapping[str, str]) -> Results:
-    """Return the results with these warnings too. None replaces an earlier one on the same topic."""
-    warnings = Warnings()
-    for topic, text in (*results.warnings.items(), *added.items()):
-        warnings.add(topic, text)
-    return msgspec.structs.replace(results, warnings=warnings.by_topic)
-
-
-def _add_observations(results: Results, observations: RunObservations) -> Results:
-    """Return the results with the observations that are stored whatever the checks have found."""
-    return msgspec.structs.replace(
-        results,
-        downtime=observations.downtime,
-        excuses=observations.excuses,
-        digest=observations.digest,
-        origin=observations.origin,
-        began_ns=observations.began_ns,
-        system_version=observations.system_version,
-        programs=observations.programs,
-        images=observations.images or UNSET,
-        audit=merge_audits(observations.after_healing) or UNSET,
-        preloaded=UNSET if observations.preloaded is None else len(observations.preloaded.keys),
-        rounds=observations.rounds or UNSET,
-        points=UNSET if observations.points is None else list_point_rows(observations.points, results.faults),
-        ended_early=UNSET if observations.ended_early_ns is None else observations.ended_early_ns / 1e9,
+        points=None if observations.points is None else list_point_rows(observations.points, faults),
+        profile=requests.profile,
+        requests=requests.outcomes,
+        gaps=[*observations.gaps, *requests.skips, *closing_gaps],
     )
 
 
@@ -326,8 +209,7 @@ def _amend_checks(
         checks[name] = explain_failure(checks[name], last_round.replica_difference)
     if caveat := _find_caveat(test, events):
         checks |= {name: explain_failure(checks[name], caveat) for name in SAFETY_CHECKS if name in checks}
-    checks = apply_doubts(checks, observations.excuses)
-    return checks | _check_completeness(test, observations, checks)
+    return apply_doubts(apply_gaps(checks, observations.gaps), observations.excuses)
 
 
 def _add_findings_of_last_round(observations: RunObservations) -> Findings:
@@ -366,51 +248,12 @@ def _list_phase_ends(test: Test, observations: RunObservations) -> Sequence[int]
     return [began_ns + int(test.time_limit_s * 1e9)]
 
 
-def _check_completeness(test: Test, observations: RunObservations, checks: Mapping[str, Check]) -> dict[str, Check]:
-    """Return unknown rows for a run that tested less than it was meant to, so that it cannot be valid."""
-    rows = {}
-    rounds = observations.rounds
-    lag = add_findings(observations.after_healing).lag
-    is_invalid = any(check.verdict is Verdict.INVALID for check in checks.values())
-    if observations.ended_early_ns is not None and not is_invalid:
-        cause = "the run ended early because of a violation that the complete history does not confirm"
-        rows["stats"] = Check(Verdict.UNKNOWN, f"{cause}; run it again without --fail-fast")
-    elif observations.ended_early_ns is not None:
-        seconds = (observations.ended_early_ns - (observations.began_ns or 0)) / 1e9
-        rows["stats"] = Check(Verdict.UNKNOWN, f"--fail-fast ended the main phase after {seconds:.1f} s")
-    elif lag is not None and not is_invalid and checks["recovery"].verdict is Verdict.VALID:
-        rows["recovery"] = Check(Verdict.UNKNOWN, f"inconclusive: at the recovery timeout, {lag.message}")
-    elif observations.missing_update and checks["stats"].verdict is Verdict.VALID:
-        rows["stats"] = Check(Verdict.UNKNOWN, f"inconclusive: {observations.missing_update}; see the nodes' logs")
-    elif test.scenario and rounds and all(played.problem for played in rounds) and observations.layer_failure is None:
-        cause = f"no round carried out the whole scenario; in the last, {rounds[-1].problem}"
-        rows["nemesis"] = Check(Verdict.UNKNOWN, f"inconclusive: {cause}")
-
-    unread = _describe_unread(observations)
-    if unread and not rows and not is_invalid and checks["recovery"].verdict is Verdict.VALID:
-        rows["recovery"] = Check(Verdict.UNKNOWN, f"inconclusive: {unread}")
-    return rows
-
-
-def _describe_unread(observations: RunObservations) -> str | None:
-    """Return what the last final phase had to read, but did not."""
-    if not observations.after_healing:
-        return None
-    last = observations.after_healing[-1]
-    preload = observations.preloaded
-    if preload is not None and last.read_preloaded < len(preload.keys):
-        return f"only {last.read_preloaded} of {len(preload.keys)} preloaded keys were read at the end"
-    if last.findings.without_final_reads:
-        return f"final reads failed at {', '.join(last.findings.without_final_reads)}, so the replicas may differ"
-    return None
-
-
 def _find_deciding_check(
     checks: Mapping[str, Check], verdict: Verdict, observations: RunObservations, events: Sequence[Event]
 ) -> str:
     """Return the name of the first check with the merged verdict, unless another says why the run tested nothing."""
     preferred = []
-    if is_untested(NEMESIS_CHECK, observations.excuses):
+    if is_untested(NEMESIS_CHECK, observations.gaps):
         preferred.append("nemesis")
     if observations.failure is not None:
         preferred.append("recovery")

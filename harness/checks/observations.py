@@ -18,6 +18,7 @@ from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.leadership import Leadership
 from splitbrain.harness.cluster.ledger import Downtime, Excuse
 from splitbrain.harness.environments.base import Capability, Node
+from splitbrain.harness.gaps import Gap
 from splitbrain.harness.nemesis.impact import Second
 from splitbrain.harness.nemesis.substitution import Substitution
 from splitbrain.harness.nodes.runtime import Origin
@@ -57,12 +58,11 @@ class RunObservations(msgspec.Struct):
     - `recoveries`: the result of every examination of the cluster (`run.recovery`), in order.
     - `successes`: where each kind of operation has succeeded; None without audits.
     - `probe_spans`: the indexes of the events of probes and of the preload.
-    - `skipped`: the faults that could not be injected here, with the reasons.
     - `unused`: the faults that act on something that the nodes have never used, with the evidence of that.
     - `offered`: the capabilities of the environment on a machine that lacks nothing.
     - `layers`: the layers that the run asked for, each with the reason why the nodes do not have it, or None.
     - `hits`: how many episodes crashed a node at a point, in all clusters of the run.
-    - `downtime`, `excuses`: the ledger of the faults (`cluster.ledger`).
+    - `downtime`, `excuses`, `gaps`: the ledger of the faults (`cluster.ledger`).
     - `leadership`: the changes of leader; None if the cluster did not form.
     - `blocking`: the client methods that blocked their event loop.
     - `digest`: the hash of a simulated run. `origin` relates the times in the history to those in logs and traces.
@@ -70,7 +70,6 @@ class RunObservations(msgspec.Struct):
     - `exits`: the exits of nodes; None if they were not monitored. `exit_policy` says which of them are failures.
     - `stall_limit_s`: None unless stalls of that length are failures of this system.
     - `logs`: the logs in which to search for `fatal_log_patterns`; None if fetching them failed.
-    - `has_unconfirmed_members`: whether members have changed only on the adapter's word.
     - `layer_failure`: how the disk or clock layer failed. The ledger then has a doubt about every check.
     - `custom_checks`: the row of each of the adapter's checks.
     - `rounds`: the rounds of a scenario so far.
@@ -88,13 +87,13 @@ class RunObservations(msgspec.Struct):
     successes: SuccessTable | None = None
     probe_spans: list[range] = []
     preloaded: Preload | None = None
-    skipped: Mapping[str, str] = {}
     unused: Mapping[str, str] = {}
     offered: frozenset[Capability] = frozenset()
     layers: Mapping[str, str | None] = {}
     hits: int = 0
     downtime: Sequence[Downtime] = ()
     excuses: Sequence[Excuse] = ()
+    gaps: Sequence[Gap] = ()
     leadership: Leadership | None = None
     blocking: Blocking = Blocking()
     digest: str | None = None
@@ -106,7 +105,6 @@ class RunObservations(msgspec.Struct):
     exit_policy: ExitPolicy = ExitPolicy()
     fatal_log_patterns: Sequence[str] = ()
     logs: FetchedLogs | None = None
-    has_unconfirmed_members: bool = False
     layer_failure: str | None = None
     custom_checks: Mapping[str, Check] = {}
     rounds: Sequence[Round] = ()

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import check_nemesis
-from splitbrain.harness.checks.exercised import FAULT, LAYER, PROFILE, Request
+from splitbrain.harness.checks.exercised import FAULT, LAYER, PROFILE, Request, report_unmet
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.checks.outcome import Check
 from splitbrain.harness.checks.points import describe_missed_point
@@ -21,6 +21,7 @@ from splitbrain.harness.definition import profiles
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.variation import find_situation
 from splitbrain.harness.environments import ENVIRONMENTS
+from splitbrain.harness.gaps import Effect, Gap, derive_skipped
 from splitbrain.harness.nemesis import fault_type
 from splitbrain.harness.nemesis.fault import ON
 from splitbrain.harness.nemesis.history import recorded_faults
@@ -33,9 +34,10 @@ from splitbrain.harness.nemesis.substitution import describe_substitutions
 class Requests:
     """What was asked of a finished run, and what became of it.
 
-    - `rows` has a request for each fault, profile and layer, and `check` is the check `nemesis`.
+    - `outcomes` has a `Request` for each fault, profile and layer that has happened, and a `Gap` for each other.
+    - `check` is the check `nemesis`.
     - `faults` are the injected faults that need evidence.
-    - `skipped` maps the faults and profiles that were not possible to the reasons.
+    - `skips` are the faults and profiles that have only now turned out not to be possible.
     - `profile` is the profile that the run really had.
     """
 
@@ -56,20 +58,26 @@ class Requests:
             if row.proved and not row.unanswered
         ]
         """The faults that have tested something: they have evidence, and clients were answered around them."""
-        self.skipped = {**observations.skipped, **self._unused}
+        self.skips = [Gap(Effect.NOTE, name, reason) for name, reason in self._unused.items()]
+        self._skipped = derive_skipped([*observations.gaps, *self.skips])
         self.profile = test.profile
 
-        rows = list(self._list_faults())
+        outcomes = list(self._list_faults())
         if test.explore and test.profile is not None:
             own = self._describe_profile(test.profile)
             self.profile = self._find_real_profile(own)
-            if own.skipped:
-                self.skipped[f"{PROFILE} {own.name}"] = own.skipped
-            rows += self._list_profiles(own)
-        rows += self._list_layers()
+            if isinstance(own, Gap) and own.message:
+                self.skips.append(Gap(Effect.NOTE, f"{PROFILE} {test.profile}", own.message))
+            outcomes += self._list_profiles(own)
+        outcomes += self._list_layers()
 
-        self.check = self._check(rows)
-        self.rows = [replace(row, skipped=self.check.reason) if _is_unexplained(row) else row for row in rows]
+        self.check = self._check([outcome for outcome in outcomes if isinstance(outcome, Gap)])
+        self.outcomes = [self._explain(outcome) for outcome in outcomes]
+
+    def _explain(self, outcome: Request | Gap) -> Request | Gap:
+        """Give a gap without a known reason the reason of the check."""
+        is_unexplained = isinstance(outcome, Gap) and not outcome.message
+        return replace(outcome, message=self.check.reason) if is_unexplained else outcome
 
     def _had_nothing_to_affect(self, row: FaultRow) -> bool:
         """Return whether the fault lacks evidence only because the nodes never use what it acts on."""
@@ -80,7 +88,7 @@ class Requests:
 
     # -- the check
 
-    def _check(self, rows: Sequence[Request]) -> Check:
+    def _check(self, gaps: Sequence[Gap]) -> Check:
         test = self._test
         if unfinished := [substitution for substitution in self._observations.substitutions if substitution.problem]:
             return _inconclusive(describe_substitutions(unfinished))
@@ -93,7 +101,7 @@ class Requests:
         named = {spec.name for spec in test.nemesis if spec.named}
         patterns = {spec.name: spec.given[ON] for spec in test.nemesis if ON in spec.given}
         check = check_nemesis(expected, self.faults, named, patterns, self._events)
-        unmet = [row for row in rows if self._is_unmet(row)]
+        unmet = [gap for gap in gaps if self._is_inconclusive(gap)]
         if check.verdict is Verdict.VALID and unmet:
             return _inconclusive(_describe_unmet(unmet[0]))
         if check.verdict is Verdict.VALID and self._unused and not expected:
@@ -107,19 +115,17 @@ class Requests:
         if has_episodes and (self.faults or self._unused):  # episodes use only some of the faults
             names = [row.fault for row in self.faults]
         else:
-            names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, self.skipped)]
+            names = [spec.name for spec in test.nemesis if not is_skipped(spec.name, self._skipped)]
         return list(dict.fromkeys(names))
 
-    def _is_unmet(self, request: Request) -> bool:
-        """Return whether the request makes the run inconclusive. No reason excuses the seed's own, required profile."""
-        is_own_profile = request.kind == PROFILE and request.name == self._test.profile
-        if is_own_profile and request.is_required:
-            return not request.count
-        return _is_unexplained(request)
+    def _is_inconclusive(self, unmet: Gap) -> bool:
+        """Return whether an unmet request makes the run unknown. No reason excuses the seed's own, required profile."""
+        is_own_profile = unmet.request == PROFILE and unmet.topic == self._test.profile
+        return not unmet.message or (is_own_profile and unmet.effect is Effect.GATE_UNKNOWN)
 
     # -- faults
 
-    def _list_faults(self) -> Iterator[Request]:
+    def _list_faults(self) -> Iterator[Request | Gap]:
         """Yield the items of `--nemesis`, and then the faults and kinds that were left out."""
         specs = self._test.as_requested.nemesis
         for spec in specs:
@@ -128,24 +134,24 @@ class Requests:
             options = spec.given if must_match_options else {}
             same_type = [fault for fault in self._counted if fault.name == spec.name]
             matching = [fault for fault in same_type if options.items() <= fault.asked.items()]
-            request = Request(FAULT, format_fault(spec.name, options), self._is_required(spec))
+            name = format_fault(spec.name, options)
             if matching:
-                yield replace(request, count=len(matching), evidence=fault_type(spec.name).about.proof)
+                yield Request(FAULT, name, self._is_required(spec), len(matching), fault_type(spec.name).about.proof)
             else:
-                yield replace(request, skipped=self._explain_absence(spec))
+                yield report_unmet(FAULT, name, self._explain_absence(spec), self._is_required(spec))
 
         listed = {spec.name for spec in specs}
-        for name, reason in self.skipped.items():
+        for name, reason in self._skipped.items():
             is_profile = name.startswith(f"{PROFILE} ")
             if not is_profile and name not in listed:
-                yield Request(FAULT, name, skipped=reason)
+                yield report_unmet(FAULT, name, reason)
 
     def _explain_absence(self, spec: NemesisSpec) -> str:
         """Return why the run did not have to inject the fault; an empty string if it had to."""
         test = self._test
-        if is_skipped(spec.name, self.skipped):
+        if is_skipped(spec.name, self._skipped):
             # The key is the name of the fault or of one of its kinds, such as `disk:lose`.
-            return next(reason for name, reason in self.skipped.items() if name.partition(":")[0] == spec.name)
+            return next(reason for name, reason in self._skipped.items() if name.partition(":")[0] == spec.name)
         if test.profile and (test.has_rounds or all(own.name != spec.name for own in test.nemesis)):
             return f"the profile {test.profile} did not inject it"
         if not spec.named and any(row.fault == spec.name and row.unanswered for row in self.faults):
@@ -167,48 +173,52 @@ class Requests:
 
     # -- profiles and layers
 
-    def _find_real_profile(self, own: Request) -> str | None:
+    def _find_real_profile(self, own: Request | Gap) -> str | None:
         """Return the profile that the run really had, given what became of the seed's own profile."""
-        if own.count:
-            return own.name
+        name = self._test.profile
+        if isinstance(own, Request):
+            return name
         if not self._counted:
             return None
-        was_replaced_by_random_faults = f"{PROFILE} {own.name}" in self._observations.skipped
-        return profiles.MIX if was_replaced_by_random_faults else own.name
+        was_replaced_by_random_faults = f"{PROFILE} {name}" in self._skipped
+        return profiles.MIX if was_replaced_by_random_faults else name
 
-    def _list_profiles(self, own: Request) -> Iterator[Request]:
+    def _list_profiles(self, own: Request | Gap) -> Iterator[Request | Gap]:
         """Yield a request for each profile that some seed may have. `own` says what became of this seed's profile.
 
         Only the profiles that the user has named, as in `explore:power`, are required.
         """
         explore = self._test.explore
+        own_name = self._test.profile
         assert explore
+        assert own_name is not None
         named = explore.profiles
 
-        attempted = {own.name: own}
+        attempted = {own_name: own}
 
         # If a profile's episodes cannot be played, the run injects their few types of fault at random times instead.
         # That counts as `mix`, unless the user has named `mix`, and so expects faults of every type.
-        has_own_happened = own.count > 0
-        is_replaced_by_mix = not has_own_happened and self.profile == profiles.MIX
+        is_replaced_by_mix = isinstance(own, Gap) and self.profile == profiles.MIX
         if is_replaced_by_mix and profiles.MIX not in named:
-            attempted[profiles.MIX] = Request(PROFILE, profiles.MIX, count=1, evidence=f"random faults, not {own.name}")
+            attempted[profiles.MIX] = Request(PROFILE, profiles.MIX, count=1, evidence=f"random faults, not {own_name}")
         # `points` names a group of profiles, and any of them satisfies it.
-        if own.name in profiles.POINT_PROFILES and profiles.POINTS in named:
-            attempted[profiles.POINTS] = replace(own, name=profiles.POINTS)
+        if own_name in profiles.POINT_PROFILES and profiles.POINTS in named:
+            attempted[profiles.POINTS] = own
 
         situation = find_situation(self._test)
         for name in dict.fromkeys([*profiles.list_requested(explore), *named, *attempted]):
-            if name in attempted:
-                request = attempted[name]
+            outcome = attempted.get(name)
+            if isinstance(outcome, Request):
+                yield replace(outcome, name=name, is_required=name in named)
+            elif outcome is not None:
+                yield report_unmet(PROFILE, name, outcome.message, name in named)
             else:
-                reason = profiles.find_obstacle(name, situation) or f"this seed has the profile {own.name}"
-                request = Request(PROFILE, name, skipped=reason)
-            yield replace(request, is_required=name in named)
+                reason = profiles.find_obstacle(name, situation) or f"this seed has the profile {own_name}"
+                yield report_unmet(PROFILE, name, reason, name in named)
 
-    def _describe_profile(self, name: str) -> Request:
+    def _describe_profile(self, name: str) -> Request | Gap:
         """Return what shows that the seed's profile was tested, or why it was not."""
-        skipped = self.skipped.get(f"{PROFILE} {name}", "")
+        skipped = self._skipped.get(f"{PROFILE} {name}", "")
         if name == profiles.ACTIONS and not (skipped or self._observations.hits) and self._has_disturbed_action():
             # An episode that needs no point has ended the run before any other could reach one.
             count = len(self._counted)
@@ -226,7 +236,7 @@ class Requests:
             skipped = skipped or "; ".join(self._unused.values())
 
         if not count:
-            return Request(PROFILE, name, skipped=skipped)
+            return report_unmet(PROFILE, name, skipped)
         return Request(PROFILE, name, count=1, evidence=f"{count} {unit}")
 
     def _has_disturbed_action(self) -> bool:
@@ -234,26 +244,21 @@ class Requests:
         names = {fault.name for fault in self._counted}
         return len(names) > 1 and not names.isdisjoint(find_situation(self._test).actions)
 
-    def _list_layers(self) -> Iterator[Request]:
+    def _list_layers(self) -> Iterator[Request | Gap]:
         observations = self._observations
         for name, obstacle in observations.layers.items():
             if reason := obstacle or observations.layer_failure:
-                yield Request(LAYER, name, skipped=reason)
+                yield report_unmet(LAYER, name, reason)
             else:
                 yield Request(LAYER, name, count=1, evidence="every node had it, and none reported a problem")
 
 
-def _is_unexplained(request: Request) -> bool:
-    """Return whether the request has neither happened nor been skipped for a known reason."""
-    return not request.count and not request.skipped
-
-
-def _describe_unmet(request: Request) -> str:
-    if request.kind == FAULT:
-        problem = f"no {request.name} took effect"
+def _describe_unmet(unmet: Gap) -> str:
+    if unmet.request == FAULT:
+        problem = f"no {unmet.topic} took effect"
     else:
-        problem = f"the {request.kind} {request.name} was not tested"
-    return f"{problem}: {request.skipped}" if request.skipped else problem
+        problem = f"the {unmet.request} {unmet.topic} was not tested"
+    return f"{problem}: {unmet.message}" if unmet.message else problem
 
 
 def _inconclusive(problem: str) -> Check:

@@ -17,6 +17,7 @@ from msgspec import UNSET, UnsetType
 from splitbrain.harness.agent.measurements import NO_ROLE, ProcessCounts
 from splitbrain.harness.cluster.exits import ExitMonitor
 from splitbrain.harness.environments.base import Machines, Node
+from splitbrain.harness.gaps import Effect, Gap
 
 EXITS: Final = "exits"
 LOGS: Final = "log-patterns"
@@ -72,7 +73,7 @@ class Excuse(msgspec.Struct, kw_only=True):
     - `output`: the range of bytes that the node printed meanwhile, without an end if that is the end of the log.
     - `used_by`: the checks that would have failed without the excuse.
     - `signals`: if given, the only crash signals that it covers.
-    - `untested`: the checks that a doubt about the whole run makes unknown even if they find nothing.
+    - `untested`: if the doubt comes from a gap, the check that this gap makes unknown.
     """
 
     node: Node | None
@@ -91,11 +92,9 @@ class Excuse(msgspec.Struct, kw_only=True):
         return self.begin <= latest_ns / 1e9 and earliest_ns / 1e9 <= self.end
 
 
-def build_doubt(reason: str, checks: Iterable[str] = (), untested: Iterable[str] = ()) -> Excuse:
+def build_doubt(reason: str, checks: Iterable[str] = ()) -> Excuse:
     """Return a doubt about the whole run. `checks.doubts` applies it."""
-    doubt = Excuse(node=None, checks=tuple(checks), reason=reason, until=RUN_ENDS, begin=0.0, is_certain=False)
-    doubt.untested = tuple(untested) or UNSET
-    return doubt
+    return Excuse(node=None, checks=tuple(checks), reason=reason, until=RUN_ENDS, begin=0.0, is_certain=False)
 
 
 def use_excuse(excuses: Iterable[Excuse], check: str) -> Excuse | None:
@@ -107,7 +106,7 @@ def use_excuse(excuses: Iterable[Excuse], check: str) -> Excuse | None:
 
 
 class DisruptionLedger:
-    """The downtime and the excuses of one run.
+    """The downtime, the excuses and the gaps of one cluster.
 
     The harness learns of an exit only by polling. It polls at both ends of an excuse, so no exit can be on both sides.
     """
@@ -115,6 +114,7 @@ class DisruptionLedger:
     def __init__(self, machines: Machines, exits: ExitMonitor, served_ns: Mapping[Node, int]) -> None:
         self.downtime: list[Downtime] = []
         self.excuses: list[Excuse] = []
+        self.gaps: list[Gap] = []
         self._machines = machines
         self._exits = exits
         self._down = defaultdict[Node, dict[str, Downtime]](dict)
@@ -267,10 +267,23 @@ class DisruptionLedger:
             excuse.is_certain = False
             self.excuses.append(excuse)
 
-    def doubt_run(self, reason: str | None, checks: Iterable[str] = (), untested: Iterable[str] = ()) -> None:
-        """Given a reason, note that it may explain any failure of `checks`, and that `untested` ones prove nothing."""
-        if reason is not None and all(excuse.reason != reason for excuse in self.excuses):
-            self.excuses.append(build_doubt(reason, checks, untested))
+    def doubt_run(self, reason: str | None, checks: Iterable[str]) -> None:
+        """Given a reason, note that it may explain any failure of these checks."""
+        if reason is not None and not self._has_excuse(reason):
+            self.excuses.append(build_doubt(reason, checks))
+
+    def _has_excuse(self, reason: str) -> bool:
+        return any(excuse.reason == reason for excuse in self.excuses)
+
+    # -- gaps
+
+    def note_gap(self, gap: Gap, explains: Iterable[str] = ()) -> None:
+        """Note what the run does not test. If that makes the run unknown, it may also explain failures of checks."""
+        self.gaps.append(gap)
+        if gap.effect is Effect.RUN_UNKNOWN and not self._has_excuse(gap.message):
+            doubt = build_doubt(gap.message, explains)
+            doubt.untested = (gap.topic,)
+            self.excuses.append(doubt)
 
     def close(self) -> None:
         """End all periods, because the run is over."""

@@ -15,7 +15,7 @@ import msgspec
 from click.exceptions import Abort, Exit
 
 from splitbrain.checkers.result import Verdict, merge
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.commands.console.execution import execute, print_results
 from splitbrain.harness.commands.console.flags import ComposeFlag, option_parameters, with_parameters
 from splitbrain.harness.commands.console.names import locate_run

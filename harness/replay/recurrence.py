@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.failures.rate import upper_bound
 from splitbrain.harness.failures.signature import (
     Signature,

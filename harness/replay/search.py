@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.replay.recurrence import find_recurrence

@@ -15,9 +15,9 @@ from splitbrain.checkers.history import Event
 from splitbrain.checkers.models import name_promise
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.coverage import ErrorShare, error_shares
-from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.checks.outcome import CUSTOM_FAILURES
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.command_lines import (
     bug_report_command,
     list_confirmations,

@@ -77,7 +77,7 @@ class FinalPhase:
         self._exits_before_last_read = len(self._cluster.exits.seen)
         # This is asked every time, since systemd forgets an exit when the closing restart starts the node.
         killed = await monitors.describe_external_kills(self._cluster)
-        self._cluster.ledger.doubt_run(killed, checks=[RECOVERY], untested=[RECOVERY])
+        self._session.record_untested(RECOVERY, killed, explains=[RECOVERY])
 
     # -- the steps that a source of rounds may add
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.options import RANDOM_TUNING
 from splitbrain.harness.definition.presets import describe_profile
 from splitbrain.harness.definition.profiles import PROFILES

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 
-from splitbrain.harness.checks.doubts import is_untested
+from splitbrain.harness.checks.completeness import is_untested
 from splitbrain.harness.checks.exit_policy import find_unexplained_exits
 from splitbrain.harness.checks.judge import SYSTEM_CHECKS
 from splitbrain.harness.checks.logs import measure_logs
@@ -15,6 +15,7 @@ from splitbrain.harness.cluster.ledger import EXITS, LOGS, NEMESIS_CHECK, RECOVE
 from splitbrain.harness.environments.base import Deployment, Programs
 from splitbrain.harness.environments.crash_recorder import NO_DATA_WANTED
 from splitbrain.harness.errors import HEAL_HINT, EnvironmentFailure
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.faults.custom import stop_abandoned_faults
 from splitbrain.harness.nemesis.faults.disk import DiskFault
 from splitbrain.harness.nemesis.faults.process import require_known_role
@@ -76,15 +77,17 @@ async def collect_observations(session: Session, workers: Sequence[Worker]) -> N
     observations = session.observations
 
     await collect_exits(session)
-    observations.has_unconfirmed_members = cluster.members.is_unconfirmed
+    if cluster.members.is_unconfirmed:
+        advice = "let the leader's `status` report `members`"
+        cluster.ledger.note_gap(Gap(Effect.WARN, "members", "no change of membership was confirmed", advice))
     if environment.points is not None:
         observations.points = await environment.points.count(session.test.nodes)
     observations.unused = await environment.find_unused()
     for topic, warning in list_data_warnings(session.test, session.system, session.workload).items():
         environment.warnings.add(topic, warning)
 
-    cluster.ledger.doubt_run(await environment.describe_stray_data(), untested=[NEMESIS_CHECK])
-    cluster.ledger.doubt_run(await cluster.find_unrecorded(), checks=[RECOVERY], untested=[NEMESIS_CHECK])
+    session.record_untested(NEMESIS_CHECK, await environment.describe_stray_data())
+    session.record_untested(NEMESIS_CHECK, await cluster.find_unrecorded(), explains=[RECOVERY])
     cluster.ledger.doubt_recovery(cluster.members.find_obstacle(), since_ns=0)
     last_served_ns = max(cluster.served_ns.values(), default=0)
     if obstacle := await environment.find_recovery_obstacle(last_served_ns):
@@ -110,8 +113,8 @@ def _doubt_after_external_exit(session: Session) -> None:
     ledger = session.cluster.ledger
     unexplained = find_unexplained_exits(session.cluster.exits.seen, ledger.excuses)
     external = session.observations.exit_policy.find_external(unexplained)
-    if external and not is_untested(RECOVERY, ledger.excuses):
-        ledger.doubt_run(str(external[0]), checks=[RECOVERY], untested=[RECOVERY])
+    if external and not is_untested(RECOVERY, ledger.gaps):
+        session.record_untested(RECOVERY, str(external[0]), explains=[RECOVERY])
 
 
 async def fetch_logs(session: Session) -> None:
@@ -162,7 +165,7 @@ class Teardown:
         retraction = await self._close_client_processes()
         observations.layer_failure = await self._find_layer_failure(retraction)
         every_check = [*SYSTEM_CHECKS, *observations.custom_checks]
-        session.cluster.ledger.doubt_run(observations.layer_failure, checks=every_check, untested=[NEMESIS_CHECK])
+        session.record_untested(NEMESIS_CHECK, observations.layer_failure, explains=every_check)
         await self._record_deployment_doubts(every_check)
         observations.images = session.environment.images
         await stop_abandoned_faults(session.cluster)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from splitbrain.harness.checks.custom import build_unknown_row
@@ -13,6 +15,7 @@ from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.generator.explicit import ScheduledOperation
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.run.files.history import HistoryFile
@@ -82,6 +85,7 @@ class Session:
             probe_spans=self.recorder.probe_spans,
             downtime=self.cluster.ledger.downtime,
             excuses=self.cluster.ledger.excuses,
+            gaps=self.cluster.ledger.gaps,
             custom_checks={check.name: build_unknown_row(check.name, not_run) for check in list_checks(system)},
         )
 
@@ -114,7 +118,12 @@ class Session:
 
     def record_skipped(self, name: str, reason: str) -> None:
         """Record why a fault or a profile was not tested."""
-        self.observations.skipped = {**self.observations.skipped, name: reason}
+        self.cluster.ledger.note_gap(Gap(Effect.NOTE, name, reason))
+
+    def record_untested(self, check: str, reason: str | None, explains: Iterable[str] = ()) -> None:
+        """Given a reason, record that the check proves nothing. The reason `explains` any failure of these checks."""
+        if reason is not None:
+            self.cluster.ledger.note_gap(Gap(Effect.RUN_UNKNOWN, check, reason), explains)
 
     def close_history(self) -> None:
         """Flush and close the history. If that fails, the run counts as aborted."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from splitbrain.harness.registry import Registry
 
 if TYPE_CHECKING:
-    from splitbrain.harness.checks.judge import Results
+    from splitbrain.harness.checks.results import Results
     from splitbrain.harness.definition.test import Test
     from splitbrain.harness.store import RunDirectory, Say
 

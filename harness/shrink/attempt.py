@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.checks.wanted import format_without_shape
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.definition.validation import validate_test

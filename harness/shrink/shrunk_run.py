@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import measure_rounds
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.failures.signature import Signature

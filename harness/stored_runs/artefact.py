@@ -16,7 +16,7 @@ import msgspec
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import Event
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import LOSSES, Signature, signature_of

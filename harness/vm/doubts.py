@@ -14,8 +14,9 @@ from pathlib import Path
 from splitbrain.checkers.history import Event, History
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.checks.history import may_still_become_valid
-from splitbrain.harness.checks.judge import SAFETY_CHECKS, Results, add_doubts, add_warnings
+from splitbrain.harness.checks.judge import SAFETY_CHECKS
 from splitbrain.harness.checks.node_exits import ExitRow
+from splitbrain.harness.checks.results import Results, add_doubts, add_warning
 from splitbrain.harness.cluster.ledger import EXITS, RECOVERY, build_doubt
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.safety import untrusted
@@ -43,7 +44,7 @@ def account_for_guest(test: Test, results: Results, events: Sequence[Event], run
     texts += [share.error for share in results.errors]
     missing = describe_missing_files("\n".join(texts), needs)
     if missing:
-        results = add_warnings(results, {"missing files": missing})
+        results = add_warning(results, "missing files", missing)
 
     reasons = {}
     for name, check in results.checks.items():

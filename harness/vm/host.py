@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.builder import format_command
 from splitbrain.harness.definition.profiles import POINT_PROFILES
 from splitbrain.harness.definition.test import Test

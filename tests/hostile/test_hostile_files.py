@@ -25,7 +25,7 @@ from splitbrain.checkers.history import Event
 from splitbrain.harness.campaign.directory import Definition
 from splitbrain.harness.campaign.gate.baseline import Baseline
 from splitbrain.harness.campaign.summary import Summary
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.cleanup import undo_log
 from splitbrain.harness.cli import call
 from splitbrain.harness.definition.test import Test

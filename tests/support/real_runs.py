@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 
 
 def assert_correct_under_faults(results_json: str) -> None:

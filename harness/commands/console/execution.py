@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, suppress
 import msgspec
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.commands.console.output import Terminal
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Environment

@@ -10,13 +10,14 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
 from splitbrain.harness.agent.crash_data import MAX_BYTES
-from splitbrain.harness.checks.judge import Results, judge
+from splitbrain.harness.checks.judge import Judgement, judge
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.base import Programs
 from splitbrain.harness.environments.crash_recorder import CrashRecorder
 from splitbrain.harness.errors import EnvironmentFailure
+from splitbrain.harness.nodes.runtime import Origin
 from splitbrain.harness.nodes.warnings import EVIDENCE
 from splitbrain.harness.run.files.history import HistoryFile
 from splitbrain.harness.store import save
@@ -37,19 +38,19 @@ async def keep_crashes(
     if not isinstance(environment, Programs) or not (environment.crashes.crashes or observations.exits):
         return
     hasty = replace(test, check_limit_s=min(test.check_limit_s, _CHECK_LIMIT_S))
-    results = replace(judge(hasty, observations, history.events(), None), origin=environment.origin)
-    if results.verdict is not Verdict.VALID:
+    judgement = judge(hasty, observations, history.events())
+    if judgement.verdict is not Verdict.VALID:
         try:
-            await _save_crashes(environment.crashes, results, cluster, run)
+            await _save_crashes(environment.crashes, judgement, cluster, run)
         except (EnvironmentFailure, OSError) as error:
             environment.warnings.add(EVIDENCE, f"the crashes of the nodes could not be saved: {error}")
 
 
-async def _save_crashes(recorder: CrashRecorder, results: Results, cluster: Cluster, run: Path) -> None:
+async def _save_crashes(recorder: CrashRecorder, judgement: Judgement, cluster: Cluster, run: Path) -> None:
     environment = cluster.environment
     addresses = {node: environment.location(node).address for node in environment.nodes}
-    periods = _list_violation_periods(results)
-    for node in sorted({row.node for row in results.exits}):
+    periods = _list_violation_periods(judgement, environment.origin)
+    for node in sorted({row.node for row in judgement.exits}):
         await recorder.record(node)  # nothing may have started it again
     chosen = []
     for node, crashes in recorder.crashes.items():
@@ -67,12 +68,12 @@ async def _save_crashes(recorder: CrashRecorder, results: Results, cluster: Clus
         save(locate_record(run, kept), kept)
 
 
-def _list_violation_periods(results: Results) -> list[tuple[float, float]]:
+def _list_violation_periods(judgement: Judgement, origin: Origin | None) -> list[tuple[float, float]]:
     """Return the period of each violation. An unknown verdict counts as a violation after the end of the run."""
-    if not results.failed_checks:
+    if not judgement.failed_checks:
         return [(math.inf, math.inf)]
     # The timeline reads results only in their stored form.
-    fields = {name: getattr(results, name) for name in ("verdict", "reason", "checks", "origin")}
+    fields = {"verdict": judgement.verdict, "reason": judgement.reason, "checks": judgement.checks, "origin": origin}
     saved = msgspec.json.decode(msgspec.json.encode(fields), type=SavedResults)
     return [find_violation_period(saved.with_failure_first(each), each.checker) for each in saved.signatures]
 

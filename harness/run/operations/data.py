@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from splitbrain.harness.checks.exercised import DELETES, SIZES
+from splitbrain.harness.checks.exercised import DELETES, SIZES, report_omission
 from splitbrain.harness.clients.deletes import DELETE_OPERATIONS
 from splitbrain.harness.clients.padding import Padding
 from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.gaps import Gap
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.systems.support import find_max_value_bytes
 from splitbrain.harness.workloads.base import Workload
@@ -50,15 +51,15 @@ def list_data_warnings(test: Test, system: System, workload: Workload) -> dict[s
     return warnings
 
 
-def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> dict[str, str]:
-    """Return advice on what the run's data lacked, by topic. These `kinds` of operation have succeeded."""
+def list_data_omissions(test: Test, system: System, kinds: Collection[str]) -> list[Gap]:
+    """Return what the run's data lacked. These `kinds` of operation have succeeded."""
     workload = create_workload(test, system)
-    omissions = {}
+    gaps = []
     if DELETE_OPERATIONS.isdisjoint(kinds):
-        omissions[DELETES] = _advise_on_deletes(test, system, workload)
+        gaps.append(report_omission(DELETES, _advise_on_deletes(test, system, workload)))
     if get_padding(workload) is None:
-        omissions[SIZES] = _advise_on_sizes(test, workload)
-    return omissions
+        gaps.append(report_omission(SIZES, _advise_on_sizes(test, workload)))
+    return gaps
 
 
 def _advise_on_deletes(test: Test, system: System, workload: Workload) -> str:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
 
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.exercised import POINT, Request
-from splitbrain.harness.checks.judge import Results, add_warnings
+from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.ledger import KILLED, SHUT_DOWN, UPGRADED
@@ -35,6 +34,7 @@ from splitbrain.harness.explore.sweep import (
     Sweep,
     name_sweep,
 )
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis.faults.disk import MODEL, POWER_FAILURES, DiskFault
 from splitbrain.harness.nemesis.faults.upgrade import UpgradeFault
 from splitbrain.harness.nemesis.option import NemesisSpec, format_fault
@@ -48,12 +48,10 @@ from splitbrain.harness.nemesis.scenario import (
 )
 from splitbrain.harness.nemesis.selection import RecurringFault
 from splitbrain.harness.nodes.warnings import Warnings
-from splitbrain.harness.run.rounds.retries import assign_blame
+from splitbrain.harness.run.rounds.retries import FailedPoints
 from splitbrain.harness.run.rounds.scripts import MAX_INCOMPLETE_ROUNDS
 from splitbrain.harness.run.rounds.substitutes import SubstituteRounds
-from splitbrain.harness.safety.untrusted import BadRecord
 from splitbrain.harness.store import RunDirectory
-from splitbrain.harness.stored_runs.files import load_assignment
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.workloads import WORKLOADS
 
@@ -73,12 +71,7 @@ That power failure precedes all points of the first start, so it could otherwise
 
 
 class ExploredScripts:
-    """See `RoundSource`. One instance serves all clusters of a run that crashes first starts.
-
-    The first episodes retry the points that have failed: in a campaign all that it has not seen fail, and otherwise
-    those that this seed found. Later ones avoid the points that still fail, so that these do not hide other bugs,
-    unless the same failure also occurs elsewhere.
-    """
+    """The `ScriptSource` of a profile. It draws each episode, and first aims at the points that have failed before."""
 
     records_steps = True
 
@@ -90,7 +83,6 @@ class ExploredScripts:
         self._profile = test.profile
         self._memory = Memory(directory.store, subject, partial(warnings.add, "points"))
         self._has_points = self._profile in profiles.POINT_PROFILES
-        self._campaign = _find_campaign(directory)
         self._is_stressed = test.tuning != asked.tuning
         self._has_many_keys = bool(test.draws_preload or test.preload)
         self.fault_specs = test.nemesis
@@ -104,13 +96,10 @@ class ExploredScripts:
         """The operator's action of the current episode."""
         self._has_upgraded_all = False
         self._aim: Aim | None = None
-        self._retry: FailedPoint | None = None
-        """The failure at which the current episode aims."""
-        self._failed_crash: FailedPoint | None = None
+        self._failed = FailedPoints(test, directory, self._memory, self._has_many_keys)
         self._has_failed_round = False
         self._hits_before_retry = 0
-        self._retried: list[str] = []
-        self._warnings: dict[str, str] = {}
+        self._gaps: list[Gap] = []
         self._has_time = True
         self._hits = 0
         self._misses: list[str | None] = []
@@ -190,7 +179,7 @@ class ExploredScripts:
             if has_failed_before and self.random.random() < _SPARED_SHARE:
                 crashes = []
             retry = self._choose_retry(sweep, is_undisturbed=True)
-            self._aim = retry or self._avoid_failures(sweep).choose_power_failure(self._profile, crashes, self.random)
+            self._aim = retry or self._failed.avoid(sweep).choose_power_failure(self._profile, crashes, self.random)
         if self._aim is None:
             return None
         episodes = self._create_episodes(cluster, self._update_limit_s)
@@ -235,7 +224,7 @@ class ExploredScripts:
             if retry := self._choose_retry(sweep, is_undisturbed=False):
                 self._action = retry.action
                 return retry
-            aim = self._avoid_failures(sweep).choose(self._sweep_name, self._activity, self._crashes, self.random)
+            aim = self._failed.avoid(sweep).choose(self._sweep_name, self._activity, self._crashes, self.random)
         return replace(aim, action=self._action)
 
     def _choose_retry(self, sweep: Sweep, is_undisturbed: bool) -> Aim | None:
@@ -247,26 +236,10 @@ class ExploredScripts:
             if self._profile == profiles.ACTIONS and failure.action not in self._actions:
                 return False
             lacks_stress = failure.is_stressed and not self._is_stressed
-            return self._is_due(failure) and failure.profile == self._profile and fits_cluster and not lacks_stress
+            return self._has_time and failure.profile == self._profile and fits_cluster and not lacks_stress
 
-        self._retry = next(filter(can_retry, sweep.failures), None) if self._has_time else None
         self._hits_before_retry = self._hits
-        return self._retry.aim if self._retry else None
-
-    def _avoid_failures(self, sweep: Sweep) -> Sweep:
-        """Return the sweep with only the failures that this run avoids, and warn about them."""
-        confirmed = [failure for failure in sweep.failures if self._campaign in (None, failure.campaign)]
-        avoided = [failure for failure in confirmed if sweep.is_specific(failure)]
-        for failure in avoided:
-            self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
-        return replace(sweep, failures=avoided)
-
-    def _is_due(self, failure: FailedPoint) -> bool:
-        """Return whether the failure has yet to be retried."""
-        if failure.has_many_keys and not self._has_many_keys:
-            return False
-        is_new = failure.seed == self._test.seed if self._campaign is None else failure.campaign != self._campaign
-        return is_new and failure.crash in (KILL, *self._power_failures, *ERRORS)
+        return self._failed.choose_retry(sweep, can_retry, self._crashes_of_any_profile)
 
     def find_fault(self, spec: NemesisSpec, faults: Sequence[RecurringFault]) -> RecurringFault:
         selected = next(fault for fault in faults if fault.fault.name == spec.name)
@@ -295,11 +268,11 @@ class ExploredScripts:
                 self._note_hit(self._describe_crash(aim, FIRST_UPDATES, played), played, has_failed)
         elif aim.action is not None and played.reached:
             self._note_escape(aim, played)
-        elif not has_failed and self._retry is None:
+        elif not has_failed and self._failed.retry is None:
             self._note_miss(aim, played)
 
-        if self._retry is not None and not has_failed and (has_crashed or played.miss):
-            self._note_retry(self._retry, is_reached=has_crashed or self._hits > self._hits_before_retry)
+        if self._failed.retry is not None and not has_failed and (has_crashed or played.miss):
+            self._note_retry(self._failed.retry, is_reached=has_crashed or self._hits > self._hits_before_retry)
 
     def _describe_crash(self, aim: Aim, point: str, played: Played) -> FailedPoint:
         """Return all that is needed to repeat the episode's crash, in case it has failed."""
@@ -309,7 +282,7 @@ class ExploredScripts:
             aim.crash,
             self._test.seed,
             aim.draw,
-            self._campaign,
+            self._failed.campaign,
             self._is_stressed,
             first=aim.first,
             context=played.point.context if played.point else None,
@@ -324,12 +297,7 @@ class ExploredScripts:
             sweep.contexts.note_passed(self._activity, played.passed)
             if crash.context is not None:
                 sweep.contexts.note_hit(self._sweep_name, crash.point, crash.context, crash.crash)
-            if has_failed or self._retry is None:
-                sweep.note_outcome(crash, has_failed)
-        if has_failed:
-            self._failed_crash = crash
-            self._retried.append(str(crash))
-        self._warnings.pop(f"avoided {crash}", None)
+            self._failed.note_hit(sweep, crash, has_failed)
 
     def _note_escape(self, aim: Aim, played: Played) -> None:
         """Count a try at a point whose node has exited before the crash, or all later episodes would aim there."""
@@ -351,13 +319,8 @@ class ExploredScripts:
             self.substitutes.give_up("the workload allows only one round, so the next retry takes any context")
             with self._memory.open() as sweep:
                 sweep.forget_contexts(retry)  # or every later run would spend its only episode on the same miss
-        if self.substitutes.is_pending or self.substitutes.has_given_up:
-            return
-        with self._memory.open() as sweep:
-            sweep.note_outcome(retry, has_failed=False)
-        self._retried.append(str(retry))
-        if not is_reached:
-            self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
+        if not (self.substitutes.is_pending or self.substitutes.has_given_up):
+            self._failed.note_pass(retry, is_reached)
 
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Without points, an incomplete round is no reason to exceed the time limit: its faults were real."""
@@ -373,52 +336,27 @@ class ExploredScripts:
             return False
         if measure_rounds(rounds) < test.time_limit_s + profiles.allow_overtime_s(wanted, test.recovery_limit_s):
             return True
-        self._warnings["episodes"] = f"only {len(rounds)} of {wanted} episodes were played; raise --time-limit"
+        message = f"only {len(rounds)} of {wanted} episodes were played"
+        self._gaps.append(Gap(Effect.WARN, "episodes", message, "raise --time-limit"))
         return False
 
-    def amend(self, results: Results) -> Results:
-        """Remember the run's points and failures. Add the points that it retried, and those left to its campaign."""
+    def note_cluster(self, cluster: Judgement) -> None:
+        """Remember the cluster's points and failures for later runs."""
         can_have_points = not find_situation(self._test).no_points
-        if results.points or (results.failed_checks and can_have_points):
-            blame = assign_blame(results, self._find_first_suspect_s(results))
+        if cluster.points or (cluster.failed_checks and can_have_points):
             with self._memory.open() as sweep:
-                sweep.note_seen(row.point for row in results.points or ())
-                sweep.note_rules(self._failed_crash, blame.rules, blame.without_point)
+                sweep.note_seen(row.point for row in cluster.points or ())
+                self._failed.note_rules(sweep, cluster, self._has_failed_round)
 
-        requests = list(results.requests)
-        for name, count in Counter(self._retried).items():
-            requests.append(Request(POINT, name, True, count, f"{count} episodes aimed at it"))
-        requests += [
-            Request(POINT, str(failure), True, skipped="it has failed before; run more seeds")
-            for failure in self._list_pending_retries()
-        ]
-        return add_warnings(replace(results, requests=requests), self._warnings)
+    def list_retries(self) -> Sequence[Request | Gap]:
+        return self._failed.list_requests(self._crashes_of_any_profile)
 
-    def _find_first_suspect_s(self, results: Results) -> float | None:
-        """Return the time of the first crash at a point that may have made the run fail, or None if there was none."""
-        faults = results.faults
-        rounds = results.rounds or ()
-        # A failure that only the reads after the last round have shown may come from any round.
-        if self._has_failed_round and len(rounds) > 1:
-            faults = [fault for fault in faults if fault.begin >= rounds[-2].end]
-        # `FIRST_UPDATES` counts as a point, although its fault has none.
-        is_at_first_updates = self._failed_crash is not None and self._failed_crash.point == FIRST_UPDATES
-        return min((fault.begin for fault in faults if fault.point or is_at_first_updates), default=None)
+    def list_gaps(self) -> Sequence[Gap]:
+        return [*self._failed.list_gaps(), *self._gaps]
 
-    def _list_pending_retries(self) -> list[FailedPoint]:
-        """Return the failed points that other runs of the campaign could retry, and that this run did not."""
-        if self._campaign is None:
-            return []
-        assert self._test.explore
-        situation = find_situation(self._test)
-        requested = profiles.list_requested(self._test.explore)
-        possible = [profile for profile in requested if not profiles.find_obstacle(profile, situation)]
-        return [
-            failure
-            for failure in self._memory.read().failures
-            if failure.action in (None, *list_items(situation))
-            if failure.profile in possible and self._is_due(failure) and str(failure) not in self._retried
-        ]
+    @property
+    def _crashes_of_any_profile(self) -> Collection[str]:
+        return (KILL, *self._power_failures, *ERRORS)
 
     @property
     def _actions(self) -> list[str]:
@@ -494,11 +432,3 @@ def _has_crashed_at_last_point(played: Played) -> bool:
     if played.miss is not None or played.point is None:
         return False
     return played.point == played.reached.get(waits[-1])
-
-
-def _find_campaign(directory: RunDirectory) -> str | None:
-    """Return the name of the campaign that the run belongs to, if any."""
-    try:
-        return load_assignment(directory.path).campaign
-    except BadRecord:
-        return None

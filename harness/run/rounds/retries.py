@@ -1,33 +1,146 @@
-"""Tell the failures of a run that a crash point may have caused from those that needed none."""
+"""Retry the crash points that have failed in earlier runs, and then avoid the points that still fail.
+
+The first episodes of a run retry such points: in a campaign all that the campaign has not seen fail, and otherwise the
+points that this seed found. Later episodes avoid the points that still fail, so that they do not hide other bugs,
+unless the same failure also occurs elsewhere.
+"""
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections import Counter
+from collections.abc import Callable, Collection
 
-from splitbrain.harness.checks.judge import Results
+from msgspec.structs import replace
+
+from splitbrain.harness.checks.exercised import POINT, Request, report_unmet
+from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.wanted import format_without_shape
+from splitbrain.harness.definition import profiles
+from splitbrain.harness.definition.test import Test
+from splitbrain.harness.definition.variation import find_situation
+from splitbrain.harness.explore.actions import list_items
+from splitbrain.harness.explore.memory import Memory
+from splitbrain.harness.explore.sweep import FIRST_UPDATES, Aim, FailedPoint, Sweep
 from splitbrain.harness.failures.signature import signature_of
+from splitbrain.harness.gaps import Effect, Gap
+from splitbrain.harness.safety.untrusted import BadRecord
+from splitbrain.harness.store import RunDirectory
+from splitbrain.harness.stored_runs.files import load_assignment
 
 
-class Blame(NamedTuple):
-    """All `rules` that a run has broken, and those that it broke `without_point`.
+class FailedPoints:
+    """The crash points that have failed, and what one run has done about them."""
 
-    They have no shapes, since a shape varies by chance, or is just the name of the last point.
-    """
+    def __init__(self, test: Test, directory: RunDirectory, memory: Memory, has_many_keys: bool) -> None:
+        self.campaign = _find_campaign(directory)
+        self.retry: FailedPoint | None = None
+        """The failure at which the current episode aims."""
+        self._test = test
+        self._memory = memory
+        self._has_many_keys = has_many_keys
+        self._failed_crash: FailedPoint | None = None
+        """The crash after which this run has failed."""
+        self._retried: list[str] = []
+        self._warnings: dict[str, str] = {}
 
-    rules: list[str]
-    without_point: list[str]
+    def choose_retry(
+        self, sweep: Sweep, can_retry: Callable[[FailedPoint], bool], crashes: Collection[str]
+    ) -> Aim | None:
+        """Return the aim of the next failure that is due, and that the episode can retry with these kinds of crash."""
+        due = (failure for failure in sweep.failures if self._is_due(failure, crashes))
+        self.retry = next(filter(can_retry, due), None)
+        return self.retry.aim if self.retry else None
+
+    def _is_due(self, failure: FailedPoint, crashes: Collection[str]) -> bool:
+        """Return whether the failure has yet to be retried."""
+        if failure.has_many_keys and not self._has_many_keys:
+            return False
+        is_new = failure.seed == self._test.seed if self.campaign is None else failure.campaign != self.campaign
+        return is_new and failure.crash in crashes
+
+    def avoid(self, sweep: Sweep) -> Sweep:
+        """Return the sweep with only the failures that this run avoids, and warn about them."""
+        confirmed = [failure for failure in sweep.failures if self.campaign in (None, failure.campaign)]
+        avoided = [failure for failure in confirmed if sweep.is_specific(failure)]
+        for failure in avoided:
+            self._warnings[f"avoided {failure}"] = f"a crash point that has failed before was avoided: {failure}"
+        return replace(sweep, failures=avoided)
+
+    def note_hit(self, sweep: Sweep, crash: FailedPoint, has_failed: bool) -> None:
+        """Learn from an episode that has crashed a node at a point. A retry may need several episodes to pass."""
+        if has_failed or self.retry is None:
+            sweep.note_outcome(crash, has_failed)
+        if has_failed:
+            self._failed_crash = crash
+            self._retried.append(str(crash))
+        self._warnings.pop(f"avoided {crash}", None)
+
+    def note_pass(self, retry: FailedPoint, is_reached: bool) -> None:
+        """Count a retry that has not failed, also if a fix has removed its point."""
+        with self._memory.open() as sweep:
+            sweep.note_outcome(retry, has_failed=False)
+        self._retried.append(str(retry))
+        if not is_reached:
+            self._warnings[f"missed {retry}"] = f"a crash point that has failed before was not reached: {retry}"
+
+    def note_rules(self, sweep: Sweep, cluster: Judgement, has_failed_round: bool) -> None:
+        """Remember the rules that the cluster has broken, and which of them it broke without a crash point.
+
+        They have no shapes, since a shape varies by chance, or is just the name of the last point.
+        """
+        first_crash_s = self._find_first_suspect_s(cluster, has_failed_round)
+        rules = set()
+        without_point = set()
+        for name, check in cluster.failed_checks.items():
+            for failure in check.failures:
+                rule = format_without_shape(signature_of(name, failure))
+                rules.add(rule)
+                period = failure.period
+                if first_crash_s is None or (period is not None and period.end_s < first_crash_s):
+                    without_point.add(rule)
+        sweep.note_rules(self._failed_crash, sorted(rules), sorted(without_point))
+
+    def _find_first_suspect_s(self, cluster: Judgement, has_failed_round: bool) -> float | None:
+        """Return the time of the first crash at a point that may have made the run fail, or None if there was none."""
+        faults = cluster.faults
+        rounds = cluster.observations.rounds
+        # A failure that only the reads after the last round have shown may come from any round.
+        if has_failed_round and len(rounds) > 1:
+            faults = [fault for fault in faults if fault.begin >= rounds[-2].end]
+        # `FIRST_UPDATES` counts as a point, although its fault has none.
+        is_at_first_updates = self._failed_crash is not None and self._failed_crash.point == FIRST_UPDATES
+        return min((fault.begin for fault in faults if fault.point or is_at_first_updates), default=None)
+
+    def list_requests(self, crashes: Collection[str]) -> list[Request | Gap]:
+        """Return the points that the run has retried, and the points that it leaves to its campaign."""
+        counts = Counter(self._retried)
+        retried = [Request(POINT, name, True, count, f"{count} episodes aimed at it") for name, count in counts.items()]
+        reason = "it has failed before; run more seeds"
+        pending = [report_unmet(POINT, str(each), reason, is_required=True) for each in self._list_pending(crashes)]
+        return [*retried, *pending]
+
+    def _list_pending(self, crashes: Collection[str]) -> list[FailedPoint]:
+        """Return the failed points that other runs of the campaign could retry, and that this run did not."""
+        if self.campaign is None:
+            return []
+        assert self._test.explore
+        situation = find_situation(self._test)
+        requested = profiles.list_requested(self._test.explore)
+        possible = [profile for profile in requested if not profiles.find_obstacle(profile, situation)]
+        return [
+            failure
+            for failure in self._memory.read().failures
+            if failure.action in (None, *list_items(situation))
+            if failure.profile in possible and self._is_due(failure, crashes) and str(failure) not in self._retried
+        ]
+
+    def list_gaps(self) -> list[Gap]:
+        return [Gap(Effect.WARN, topic, message) for topic, message in self._warnings.items()]
 
 
-def assign_blame(results: Results, first_crash_s: float | None) -> Blame:
-    """Return the rules of the run's failures. `first_crash_s` is the earliest crash that can have caused any."""
-    rules = set()
-    without_point = set()
-    for name, check in results.failed_checks.items():
-        for failure in check.failures:
-            rule = format_without_shape(signature_of(name, failure))
-            rules.add(rule)
-            period = failure.period
-            if first_crash_s is None or (period is not None and period.end_s < first_crash_s):
-                without_point.add(rule)
-    return Blame(sorted(rules), sorted(without_point))
+def _find_campaign(directory: RunDirectory) -> str | None:
+    """Return the name of the campaign that the run belongs to, if any."""
+    try:
+        return load_assignment(directory.path).campaign
+    except BadRecord:
+        return None

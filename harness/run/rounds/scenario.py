@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.observations import Round, measure_rounds
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.gaps import Gap
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.scenario import WaitForPoint, list_specs, split_rounds
@@ -48,10 +50,16 @@ class ScenarioScripts:
         if not self.substitutes.is_pending:
             self._count += 1
 
-    def amend(self, results: Results) -> Results:
-        return results
-
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         is_unfinished = self.substitutes.is_pending or self._count < len(self._rounds)
         is_unplayed = len(rounds) < MAX_INCOMPLETE_ROUNDS and all(played.problem for played in rounds)
         return is_unfinished or is_unplayed or measure_rounds(rounds) < self._time_limit_s
+
+    def note_cluster(self, cluster: Judgement) -> None:
+        pass
+
+    def list_retries(self) -> Sequence[Request | Gap]:
+        return ()
+
+    def list_gaps(self) -> Sequence[Gap]:
+        return ()

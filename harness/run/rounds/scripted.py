@@ -186,9 +186,7 @@ class ScriptedRounds(RoundSource):
         if session.system.fatal_log_patterns or session.system.has_raft_traces:
             await fetch_logs(session)
         await collect_exits(session)
-        return self._has_final_failure(
-            judge(session.test, observations, session.keys.list_active_events(), None).checks
-        )
+        return self._has_final_failure(judge(session.test, observations, session.keys.list_active_events()).checks)
 
     def _has_final_failure(self, checks: Mapping[str, Check]) -> bool:
         test = self._session.test

@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from random import Random
 from typing import Protocol
 
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.exercised import Request
+from splitbrain.harness.checks.judge import Judgement
 from splitbrain.harness.checks.observations import Round
 from splitbrain.harness.cluster.base import Cluster
+from splitbrain.harness.gaps import Gap
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.nemesis.player import Played, Script
 from splitbrain.harness.nemesis.selection import RecurringFault
@@ -47,5 +49,11 @@ class ScriptSource(Protocol):
     def needs_another_round(self, rounds: Sequence[Round]) -> bool:
         """Return whether to continue after these rounds, none of which has ended the run."""
 
-    def amend(self, results: Results) -> Results:
-        """Return the results of the run with what only the source knows about it."""
+    def note_cluster(self, cluster: Judgement) -> None:
+        """Learn from a cluster that has been checked."""
+
+    def list_retries(self) -> Sequence[Request | Gap]:
+        """Return the crash points that have failed before, and that the run has retried or leaves to its campaign."""
+
+    def list_gaps(self) -> Sequence[Gap]:
+        """Return what else only this source knows that the run has not tested."""

@@ -16,8 +16,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.observations import measure_rounds
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.test import MAX_SEED, Test
 from splitbrain.harness.definition.validation import validate_test
 from splitbrain.harness.errors import EnvironmentFailure, UsageError

@@ -11,7 +11,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.command_lines import replay_command
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.temporary import scratch_directory

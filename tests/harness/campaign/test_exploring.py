@@ -10,7 +10,7 @@ from splitbrain.harness.campaign.gate.decision import evaluate_gate
 from splitbrain.harness.campaign.plan.expand import expand_cells, expand_seeds
 from splitbrain.harness.campaign.plan.load import load_plan
 from splitbrain.harness.campaign.plan.schema import Gate
-from splitbrain.harness.checks.exercised import PointRow, list_warnings
+from splitbrain.harness.checks.exercised import PointRow, list_coverage_gaps
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.stored_runs.jobs import Cell
@@ -82,7 +82,7 @@ def test_a_campaign_without_crash_points_cannot_run_until_all_are_hit(tmp_path):
 
 @pytest.mark.parametrize(("point", "warns"), [("after truncate wal (sync)", False), ("after write wal (sync)", True)])
 def test_a_truncation_may_be_a_compaction(point, warns):
-    assert ("files" in list_warnings(False, True, [PointRow(point, 1)])) == warns
+    assert any(gap.topic == "files" for gap in list_coverage_gaps(False, True, [PointRow(point, 1)])) == warns
 
 
 @pytest.mark.integration

@@ -11,7 +11,6 @@ from splitbrain.harness.agent.measurements import Panic
 from splitbrain.harness.agent.processes.tree import decode_exit_status
 from splitbrain.harness.campaign.gate.baseline import SCHEMA, AcceptedFailure, Baseline, Scope
 from splitbrain.harness.checks.exit_policy import ExitPolicy
-from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.logs import check_log_patterns, measure_logs
 from splitbrain.harness.checks.node_exits import check_exits
 from splitbrain.harness.cluster.exits import Exit
@@ -24,7 +23,7 @@ from splitbrain.harness.stored_runs.jobs import Cell
 from splitbrain.harness.stored_runs.row import Outcome, Row
 from splitbrain.harness.systems.builtin.raft import Raft
 from splitbrain.harness.testing.keywords import define_case
-from support.observations import examined
+from support.observations import examined, judge_run
 from support.quirky_system import run_json, write_adapter
 
 ADAPTER = ExitPolicy.from_system(System())
@@ -40,7 +39,7 @@ def judge_exit(status, policy=ADAPTER, lines=("ready", "panic: no space for key 
     events = [Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in kinds]
     exits = [Exit(node, decode_exit_status(pid, status)._replace(last_lines=lines), pid, pid)]
     observations = examined(exits=exits, exit_policy=policy)
-    return judge(define_case(seed=1, nemesis="none"), observations, events, 0)
+    return judge_run(define_case(seed=1, nemesis="none"), observations, events)
 
 
 @pytest.mark.parametrize("name", ["SIGSEGV", "SIGABRT", "SIGBUS", "SIGILL", "SIGFPE", "SIGTRAP", "SIGSYS"])

@@ -12,18 +12,19 @@ from msgspec import structs
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import NEMESIS, Event, History
 from splitbrain.checkers.result import Result, Verdict
-from splitbrain.harness.checks.judge import count_operations, judge
+from splitbrain.harness.checks.judge import count_operations
 from splitbrain.harness.checks.liveness import unhealthy_violation
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.clients.base import Blocking
 from splitbrain.harness.cluster.ledger import build_doubt
 from splitbrain.harness.definition.builder import node_names
 from splitbrain.harness.definition.test import Test
+from splitbrain.harness.gaps import Effect, Gap
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import NemesisSpec
 from splitbrain.harness.report.text import render, render_error_lines, verdict_line
 from splitbrain.harness.systems.base import Problem
-from support.observations import examined
+from support.observations import examined, judge_run
 
 
 def a_test(*nemesis):
@@ -63,22 +64,26 @@ UNSEEN = [
 SERVED = examined()
 
 
+def skip(reasons):
+    return [Gap(Effect.NOTE, name, reason) for name, reason in reasons.items()]
+
+
 def verdict(test, evidence, *steps):
-    return judge(test, evidence, events(*steps), 1).verdict
+    return judge_run(test, evidence, events(*steps)).verdict
 
 
 def test_a_linearizable_history_of_a_cluster_that_recovered_is_valid():
-    results = judge(a_test("kill"), SERVED, events(*WRITE, *KILL, *READ), 2)
+    results = judge_run(a_test("kill"), SERVED, events(*WRITE, *KILL, *READ))
     assert results.verdict == Verdict.VALID
     assert results.operations == {"total": 2, "ok": 2, "fail": 0, "info": 0}
     assert [(row.fault, row.asked, row.resolved) for row in results.faults] == [("kill", "kill:one", "n1")]
     assert results.checks["nemesis"].reason == "there is evidence of every fault: 1 x kill"
-    assert (results.leader_changes, results.seed) == (2, 3)
+    assert results.seed == 3
 
 
 def test_data_outside_the_disk_layer_makes_only_a_valid_run_inconclusive():
-    stray = structs.replace(SERVED, excuses=[build_doubt("n1 keeps data in /db", untested=["nemesis"])])
-    results = judge(a_test("kill"), stray, events(*WRITE, *KILL, *READ), 1)
+    stray = structs.replace(SERVED, gaps=[Gap(Effect.RUN_UNKNOWN, "nemesis", "n1 keeps data in /db")])
+    results = judge_run(a_test("kill"), stray, events(*WRITE, *KILL, *READ))
     assert (results.verdict, "/db" in results.reason) == (Verdict.UNKNOWN, True)
     assert verdict(a_test("kill"), stray, *WRITE, *KILL, *STALE) == Verdict.INVALID
 
@@ -87,7 +92,7 @@ def test_a_run_in_which_one_kind_of_operation_never_succeeds_is_unknown():
     broken = [(0, "invoke", "write", 1, 5), (0, "fail", "write", 1, 5)]
     refused = [(0, "invoke", "cas", 1, [5, 6]), (0, "fail", "cas", 1, [5, 6])]
     assert verdict(a_test(), SERVED, *WRITE, *refused, *READ) == Verdict.UNKNOWN
-    results = judge(a_test(), SERVED, events(*broken * 10, *READ[:1], (1, "ok", "read", 1, None)), 1)
+    results = judge_run(a_test(), SERVED, events(*broken * 10, *READ[:1], (1, "ok", "read", 1, None)))
     assert (results.verdict, results.reason) == (
         Verdict.UNKNOWN,
         "no write succeeded in 10 attempts; last error: none",
@@ -108,12 +113,12 @@ def test_a_run_whose_updates_never_competed_is_unknown(count, together, pairs, e
     steps = one_after_the_other(count)
     for place in range(0, 4 * together, 4):  # both are called before either returns
         steps[place + 1], steps[place + 2] = steps[place + 2], steps[place + 1]
-    results = judge(a_test(), SERVED, events(*steps), 1)
+    results = judge_run(a_test(), SERVED, events(*steps))
     assert (results.verdict, results.checks["stats"].verdict) == (expected, expected)
     if expected is Verdict.VALID:
         assert f"; {pairs} pairs of updates overlapped" in results.checks["stats"].reason
     one_client = structs.replace(a_test(), concurrency=1)
-    assert judge(one_client, SERVED, events(*steps), 1).verdict == Verdict.VALID
+    assert judge_run(one_client, SERVED, events(*steps)).verdict == Verdict.VALID
 
 
 def test_updates_of_different_objects_do_not_compete():
@@ -121,13 +126,13 @@ def test_updates_of_different_objects_do_not_compete():
         (process, type_, "write", process, n) for n in range(60) for type_ in ("invoke", "ok") for process in (0, 1)
     ]
     steps = [*apart, (0, "invoke", "read", 0, None), (0, "ok", "read", 0, 59)]
-    assert judge(a_test(), SERVED, events(*steps), 1).checks["stats"].verdict == Verdict.UNKNOWN
+    assert judge_run(a_test(), SERVED, events(*steps)).checks["stats"].verdict == Verdict.UNKNOWN
 
 
 @pytest.mark.parametrize("apart", [True, False])
 def test_a_method_that_blocks_is_named(apart):
     observations = examined(blocking=Blocking({"cas": 0.03}, apart))
-    results = judge(a_test(), observations, events(*WRITE, *READ), 1)
+    results = judge_run(a_test(), observations, events(*WRITE, *READ))
     assert results.verdict == (Verdict.VALID if apart else Verdict.UNKNOWN)
     assert "`cas` for 30 ms" in results.checks["stats"].reason
 
@@ -155,7 +160,7 @@ def test_a_run_without_a_completed_operation_is_unknown(steps):
 
 
 def test_a_run_without_one_of_its_kinds_of_faults_is_inconclusive():
-    results = judge(a_test("kill", "pause"), SERVED, events(*WRITE, *KILL), 1)
+    results = judge_run(a_test("kill", "pause"), SERVED, events(*WRITE, *KILL))
     assert results.verdict == Verdict.UNKNOWN
     assert results.reason == "inconclusive: no pause took place"
 
@@ -163,7 +168,7 @@ def test_a_run_without_one_of_its_kinds_of_faults_is_inconclusive():
 def test_a_fault_that_could_not_be_applied_makes_the_run_inconclusive():
     failed = events(*WRITE, *KILL)
     failed[-1] = Event(index=3, time=3_000_000_000, type="info", process=NEMESIS, f="start-kill", error="no such node")
-    results = judge(a_test("kill"), SERVED, failed, 1)
+    results = judge_run(a_test("kill"), SERVED, failed)
     assert results.verdict == Verdict.UNKNOWN
     assert results.reason == "inconclusive: kill at 3.0 s could not be applied: no such node"
 
@@ -172,7 +177,7 @@ def test_a_single_fault_without_evidence_makes_the_run_inconclusive():
     stop = [(NEMESIS, "info", "stop-kill", None, None), (NEMESIS, "info", "stop-kill", None, {"undone": True})]
     recorded = events(*WRITE, *KILL, *stop, *UNSEEN)
     recorded[-2:] = [structs.replace(event, time=12_000_000_000) for event in recorded[-2:]]
-    results = judge(a_test("kill"), SERVED, recorded, 1)
+    results = judge_run(a_test("kill"), SERVED, recorded)
     assert results.verdict == Verdict.UNKNOWN
     assert results.reason == "inconclusive: kill at 12.0 s had no effect: no evidence of kill:one, resolved to n1"
     assert results.verdict.exit_code == 2
@@ -195,25 +200,25 @@ def test_a_single_fault_without_evidence_makes_the_run_inconclusive():
 def test_a_partly_effective_fault_makes_the_run_inconclusive(said, words):
     value = {"undone": True, **said}
     stop = [(NEMESIS, "info", "stop-kill", None, None), (NEMESIS, "info", "stop-kill", None, value)]
-    results = judge(a_test("kill"), SERVED, events(*WRITE, *UNSEEN, *stop), 1)
+    results = judge_run(a_test("kill"), SERVED, events(*WRITE, *UNSEEN, *stop))
     assert results.verdict == Verdict.UNKNOWN
     assert words in results.reason
 
 
 def test_the_report_lists_every_fault_without_evidence():
-    results = judge(a_test("kill"), SERVED, events(*WRITE, *UNSEEN, *UNSEEN), 1)
+    results = judge_run(a_test("kill"), SERVED, events(*WRITE, *UNSEEN, *UNSEEN))
     assert render(a_test(), results, Path("store/run")).count("inconclusive: kill at ") == 2
 
 
 def test_a_run_in_which_every_fault_was_skipped_is_inconclusive():
-    observations = examined(skipped={"memory": "sim lacks memory here"})
+    observations = examined(gaps=skip({"memory": "sim lacks memory here"}))
     assert verdict(a_test("memory"), observations, *WRITE, *READ) == Verdict.UNKNOWN
 
 
 def test_a_skipped_fault_is_reported_and_does_not_change_the_verdict():
     kinds = [f"disk:{kind}" for kind in FAULTS["disk"].choices["kind"]]
     skipped = dict.fromkeys(["memory", *kinds, "packets:rate"], "sim lacks memory here")
-    results = judge(a_test("kill", "memory", "disk"), examined(skipped=skipped), events(*WRITE, *KILL), 1)
+    results = judge_run(a_test("kill", "memory", "disk"), examined(gaps=skip(skipped)), events(*WRITE, *KILL))
     assert results.verdict == Verdict.VALID
     assert results.skipped == skipped
     text = render(a_test(), results, Path("store/run"))
@@ -226,26 +231,26 @@ def test_a_skipped_fault_is_reported_and_does_not_change_the_verdict():
     [(RunObservations(failure="the engine died"), "the engine died"), (RunObservations(), "before its final phase")],
 )
 def test_an_aborted_run_is_unknown(observations, words):
-    results = judge(a_test(), observations, events(*WRITE, *READ), None)
+    results = judge_run(a_test(), observations, events(*WRITE, *READ))
     assert results.verdict == Verdict.UNKNOWN
     assert words in results.reason
 
 
 def test_the_reason_of_an_aborted_run_is_what_aborted_it():
-    results = judge(a_test(), RunObservations(failure="the engine died"), events(), None)
+    results = judge_run(a_test(), RunObservations(failure="the engine died"), events())
     assert results.verdict == Verdict.UNKNOWN
     assert "the engine died" in results.reason
 
 
 @pytest.mark.parametrize("observations", [examined(unserved=[7]), examined(unhealthy="2 nodes lead: n1, n2")])
 def test_a_cluster_that_does_not_recover_violates_liveness(observations):
-    results = judge(a_test(), observations, events(*WRITE, *READ), 1)
+    results = judge_run(a_test(), observations, events(*WRITE, *READ))
     assert results.verdict == Verdict.INVALID
     assert verdict_line(results).startswith("invalid: the cluster did not recover. ")
 
 
 def test_a_violation_of_safety_comes_before_one_of_liveness():
-    results = judge(a_test(), examined(unserved=[7]), events(*WRITE, *STALE), 1)
+    results = judge_run(a_test(), examined(unserved=[7]), events(*WRITE, *STALE))
     assert verdict_line(results).startswith("invalid: not linearizable. ")
 
 
@@ -264,7 +269,7 @@ def test_client_operations_are_counted_by_how_they_ended():
 
 @pytest.mark.parametrize("reading", [READ, STALE])
 def test_the_report_ends_with_the_verdict_in_one_sentence(reading):
-    results = judge(a_test(*FAULTS), SERVED, events(*WRITE, *reading), None)
+    results = judge_run(a_test(*FAULTS), SERVED, events(*WRITE, *reading))
     text = render(a_test(), results, Path("store/run"))
     assert text.splitlines()[0] == "tested         the built-in Raft, workload cas-register, 3 sim nodes"
     assert text.splitlines()[-1] == verdict_line(results)
@@ -306,7 +311,7 @@ def test_a_fault_of_a_cluster_that_answers_nobody_does_not_count(kills_s, expect
     kill = [*KILL, (NEMESIS, "info", "stop-kill", None, None), (NEMESIS, "info", "stop-kill", None, {"undone": True})]
     seconds = [0, 0, *(second for second in kills_s for _ in kill), 100, 100]
     timed = zip(events(*WRITE, *kill * len(kills_s), *READ), seconds, strict=True)
-    results = judge(a_test("kill"), SERVED, [structs.replace(event, time=s * 10**9) for event, s in timed], 1)
+    results = judge_run(a_test("kill"), SERVED, [structs.replace(event, time=s * 10**9) for event, s in timed])
     assert results.verdict == expected
     assert results.checks["nemesis"].reason.endswith(words)
 
@@ -317,7 +322,7 @@ def test_a_kind_that_came_with_all_may_fall_into_an_outage(named, expected):
     made = events(*WRITE, *KILL, *pause)
     made[-2:] = [structs.replace(event, time=50 * 10**9) for event in made[-2:]]
     specs = tuple(NemesisSpec(name, {}, 5.0, named=named) for name in ("kill", "pause"))
-    assert judge(structs.replace(a_test(), nemesis=specs), SERVED, made, 1).verdict == expected
+    assert judge_run(structs.replace(a_test(), nemesis=specs), SERVED, made).verdict == expected
 
 
 @pytest.mark.parametrize(("second", "expected"), [("one", Verdict.VALID), ("leader", Verdict.UNKNOWN)])
@@ -330,11 +335,11 @@ def test_each_of_two_faults_that_alternate_must_take_place(second, expected):
 def test_the_results_list_a_layer_that_only_the_machine_lacks(environment, layers):
     specs = (NemesisSpec("clock", {}, 5.0, named=False),)
     test = structs.replace(a_test(), system="etcd", clock="monotonic", environment=environment, nemesis=specs)
-    assert judge(test, RunObservations(skipped={"clock": "no ptrace"}), events(*WRITE), 1).layers == layers
+    assert judge_run(test, RunObservations(gaps=skip({"clock": "no ptrace"})), events(*WRITE)).layers == layers
 
 
 def test_a_cluster_that_never_served_before_the_first_fault_is_not_blamed_for_not_recovering():
-    results = judge(a_test("kill"), examined(unserved=[1]), events(*KILL, *WRITE), 1)
+    results = judge_run(a_test("kill"), examined(unserved=[1]), events(*KILL, *WRITE))
     assert results.verdict == Verdict.UNKNOWN
     assert "never served" in results.reason
 
@@ -349,8 +354,8 @@ def test_reads_that_fail_are_a_standstill_only_if_they_began_to_with_a_fault(bef
 
 def test_a_doubt_about_a_violation_keeps_its_counterexample_and_is_marked_as_used():
     history = events(*WRITE, *STALE)
-    certain = judge(a_test(), SERVED, history, 1)
-    doubted = judge(a_test(), structs.replace(SERVED, excuses=[build_doubt("a layer", ["linearizable"])]), history, 1)
+    certain = judge_run(a_test(), SERVED, history)
+    doubted = judge_run(a_test(), structs.replace(SERVED, excuses=[build_doubt("a layer", ["linearizable"])]), history)
     assert (certain.verdict, doubted.verdict) == (Verdict.INVALID, Verdict.UNKNOWN)
     assert doubted.checks["linearizable"].violation == certain.checks["linearizable"].violation
     assert [doubt.used_by for doubt in doubted.excuses] == [("linearizable",)]
@@ -389,10 +394,10 @@ def test_versions_count_updates_if_the_system_says_so_or_if_all_keys_began_with_
 
 def test_a_custom_check_that_gives_only_a_reason_may_hide_other_violations(monkeypatch):
     steps = events(*WRITE, *STALE)
-    assert judge(a_test(), SERVED, steps, 1).checks["linearizable"].is_complete
+    assert judge_run(a_test(), SERVED, steps).checks["linearizable"].is_complete
     result = Result(verdict=Verdict.INVALID, reason="a write is lost", engine="custom", operations=2)
     monkeypatch.setattr(type(a_test().new_workload()), "check", lambda *_: result)
-    check = judge(a_test(), SERVED, steps, 1).checks["linearizable"]
+    check = judge_run(a_test(), SERVED, steps).checks["linearizable"]
     assert (check.verdict, check.is_complete) == (Verdict.INVALID, False)
 
 
@@ -401,7 +406,7 @@ def test_a_run_whose_checker_crashed_is_unknown(monkeypatch):
         raise RecursionError("too deep")
 
     monkeypatch.setattr("splitbrain.harness.workloads.register.Register.check", crash)
-    results = judge(a_test(), SERVED, events(*WRITE), 1)
+    results = judge_run(a_test(), SERVED, events(*WRITE))
     assert results.verdict == Verdict.UNKNOWN
     assert "the checker crashed: RecursionError" in results.reason
 
@@ -427,7 +432,7 @@ def test_a_checker_that_ran_out_of_memory_is_reported_as_such(monkeypatch, error
         raise error
 
     monkeypatch.setattr("splitbrain.harness.workloads.register.Register.check", crash)
-    results = judge(a_test(), SERVED, events(*WRITE), 1)
+    results = judge_run(a_test(), SERVED, events(*WRITE))
     assert results.verdict == Verdict.UNKNOWN
     assert results.reason.startswith("out of memory: ")
     assert results.is_out_of_memory
@@ -437,7 +442,7 @@ def test_a_cluster_that_was_not_healed_is_not_blamed_for_not_recovering():
     stop = [(NEMESIS, "info", "stop-kill", None, None), (NEMESIS, "info", "stop-kill", None, None)]
     recorded = events(*WRITE, *KILL, *stop)
     recorded[-1] = structs.replace(recorded[-1], error="the engine is gone")
-    results = judge(a_test("kill"), examined(unhealthy="no answer from n1", unserved=[1]), recorded, 1)
+    results = judge_run(a_test("kill"), examined(unhealthy="no answer from n1", unserved=[1]), recorded)
     assert results.verdict == Verdict.UNKNOWN
     assert "kill was not healed: the engine is gone" in results.reason
 

@@ -6,7 +6,6 @@ from splitbrain import simulate
 from splitbrain.checkers.history import NEMESIS, Event
 from splitbrain.harness.agent.measurements import ProcessExit
 from splitbrain.harness.checks.findings import Findings, Recovery, Unserved
-from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.cluster.ledger import EXITS, LOGS, RECOVERY, Excuse
 from splitbrain.harness.nemesis.history import Begun, Ended
@@ -15,7 +14,7 @@ from splitbrain.raft_impl import register
 from splitbrain.raft_impl.core import RaftCore
 from splitbrain.raft_impl.log import Log
 from splitbrain.raft_impl.node import Node
-from support.observations import examined
+from support.observations import examined, judge_run
 
 S = 10**9
 SHORT = {"seed": 1, "nodes": 3, "rate": 30, "time_limit": 4}
@@ -38,7 +37,7 @@ def tried(f, seconds, value=None, **outcome):
 def judged(steps, tuning=None, **observations):
     steps = sorted([*tried("read", [0]), *steps], key=lambda step: step["time"])
     events = [Event(index=index, **step) for index, step in enumerate(steps)]
-    return judge(define_case(seed=1, env="sim", tuning=tuning), examined(**observations), events, 1)
+    return judge_run(define_case(seed=1, env="sim", tuning=tuning), examined(**observations), events)
 
 
 @pytest.mark.parametrize(

@@ -6,14 +6,13 @@ import pytest
 
 from splitbrain.checkers.history import Event
 from splitbrain.harness.agent.processes.tree import decode_exit_status
-from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.liveness import crash_violation
 from splitbrain.harness.cluster.base import Cluster
 from splitbrain.harness.cluster.exits import Exit
 from splitbrain.harness.failures.signature import all_signatures, legacy_signature
 from splitbrain.harness.systems.base import NodeStatus, System
 from splitbrain.harness.testing.keywords import define_case
-from support.observations import examined
+from support.observations import examined, judge_run
 
 ABORTED = -6
 
@@ -61,7 +60,7 @@ def recovery(system=Db, **ended):
         Event(index=at, time=at, type=kind, process=0, f="read", key=1) for at, kind in enumerate(["invoke", "ok"])
     ]
     observations = examined(unhealthy=problem)
-    return judge(define_case(seed=1, env="sim", nemesis="none"), observations, events, 0).checks["recovery"]
+    return judge_run(define_case(seed=1, env="sim", nemesis="none"), observations, events).checks["recovery"]
 
 
 def rules(check):

@@ -9,7 +9,7 @@ from splitbrain.harness.testing.keywords import define_case
 FAULT = "fault"
 
 
-def fill_table(steps, *, concurrency="2", control=None):
+def fill_table(steps, *, concurrency="2", undisturbed=None):
     """Return the table after reads that do not overlap. A step is a fault, or a client, a key and an outcome."""
     test = define_case(seed=1, nodes=2, concurrency=concurrency, workload="register", nemesis="none")
     rows = []
@@ -19,7 +19,9 @@ def fill_table(steps, *, concurrency="2", control=None):
             continue
         client, key, outcome = step
         rows += [{"type": kind, "process": client, "f": "read", "key": key} for kind in ("invoke", outcome)]
-    table = SuccessTable(test, test.new_workload(), control)
+    table = SuccessTable(test, test.new_workload())
+    if undisturbed is not None:
+        table.adopt(undisturbed)
     table.extend(Event(index=index, time=index, value=None, **row) for index, row in enumerate(rows))
     return table
 
@@ -49,8 +51,8 @@ def test_the_only_node_with_a_client_may_be_the_leader():
     assert not fill_table([(0, 1, "ok")] * 3, concurrency="1").shared_kinds
 
 
-def test_a_cluster_owes_what_its_control_did_but_does_not_inherit_the_successes():
-    table = fill_table([FAULT], control=fill_table(TAKING_TURNS))
+def test_a_cluster_owes_what_an_undisturbed_cluster_did_but_does_not_inherit_the_successes():
+    table = fill_table([FAULT], undisturbed=fill_table(TAKING_TURNS))
     assert table.shared_kinds == {"read"}
     assert table.list_nodes("read") == []
 

@@ -14,7 +14,7 @@ import pytest
 from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.formats.files import open_binary
 from splitbrain.checkers.history import NEMESIS
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.explicit_schedule import schedule_from_history
 from splitbrain.harness.nemesis.history import parse_outcome, recorded_faults

@@ -5,8 +5,8 @@ import signal
 import pytest
 
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results
 from splitbrain.harness.checks.outcome import Check, DescribedViolation
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.failures.signature import Signature

@@ -6,7 +6,7 @@ import subprocess
 import msgspec
 import pytest
 
-from splitbrain.harness.checks.judge import Results
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.failures.signature import Signature
 from splitbrain.harness.shrink.attempt import Target
 from splitbrain.harness.shrink.original import read_failure

@@ -4,14 +4,14 @@ import pytest
 
 from splitbrain.checkers.history import Event
 from splitbrain.checkers.result import Verdict
-from splitbrain.harness.checks.judge import Results, judge
 from splitbrain.harness.checks.node_exits import ExitRow
 from splitbrain.harness.checks.outcome import Check
+from splitbrain.harness.checks.results import Results
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
 from splitbrain.harness.vm.doubts import account_for_guest
 from splitbrain.harness.vm.survey import Needs
-from support.observations import examined
+from support.observations import examined, judge_run
 
 TEST = define(Options(env="sim", nemesis="none"), seed=1)
 NOTHING = Needs([], {}, [], [], {}, {})
@@ -57,7 +57,7 @@ def test_a_missing_file_may_explain_a_failed_recovery_but_not_a_lost_write(tmp_p
         Event(index=index, time=index, process=0, type=kind, f=f, key=0, value=value)
         for index, (kind, f, value) in enumerate(steps)
     ]
-    in_guest = judge(TEST, examined(began_ns=1, unhealthy="n1 does not answer"), events, None)
+    in_guest = judge_run(TEST, examined(began_ns=1, unhealthy="n1 does not answer"), events)
     assert in_guest.failed_checks.keys() == {"linearizable", "recovery"}
 
     results = account_for_guest(TEST, in_guest, events, tmp_path, NOTHING)

@@ -9,10 +9,10 @@ import pytest
 from splitbrain import Event
 from splitbrain.checkers import Budget, History
 from splitbrain.checkers.models.anomaly_names import AnomalyName
-from splitbrain.harness.checks.judge import judge
 from splitbrain.harness.checks.observations import RunObservations
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.workloads.queue import AtLeastOnceQueue
+from support.observations import judge_run
 
 
 def put(value, status="ok", key=0):
@@ -115,4 +115,4 @@ def test_a_prefix_is_invalid_only_for_an_unexpected_element(events, is_invalid):
 @pytest.mark.parametrize(("last", "verdict"), [(EMPTY, "unknown"), (got(2), "invalid")])
 def test_a_run_that_was_aborted_before_its_drain_shows_no_loss(workload, last, verdict):
     test, events = define_case(seed=1, workload=workload), events_of([put(1), last])
-    assert judge(test, RunObservations(failure="n1 is gone"), events, None).verdict == verdict
+    assert judge_run(test, RunObservations(failure="n1 is gone"), events).verdict == verdict
