@@ -15,7 +15,6 @@ from splitbrain.harness.commands.console.parameters import Flag
 from splitbrain.harness.commands.console.preparation import clean_up_dead_runs, enter_namespace
 from splitbrain.harness.definition.builder import define
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.revisions import LATEST, parse_revision
 from splitbrain.harness.definition.scenario_file import load_scenario, refuse_replaced_options
 from splitbrain.harness.errors import EnvironmentFailure
 from splitbrain.harness.run.environment import choose, require_possible
@@ -33,10 +32,6 @@ def run_command(
         Flag(metavar="FILE", help="Instead of random faults, repeat the scenario in this file until a round fails."),
     ] = None,
     seed: Annotated[int | None, Flag(help="The random seed; chosen at random by default.")] = None,
-    revision: Annotated[
-        int | None,
-        Flag(help=f"The revision of the harness's behaviour, from 1 to {LATEST}; an old seed needs that of its run."),
-    ] = None,
     store: Annotated[Path, Flag(help="The directory where runs are stored.")] = Path("store"),
     directory: Annotated[Path | None, Flag(help="Save the run in this directory instead of STORE/NAME/TIME.")] = None,
     json: Annotated[bool, Flag("--json", help="Print only the results, as one JSON object.")] = False,
@@ -46,7 +41,6 @@ def run_command(
     Exits with 0 if every check passes (valid), 1 if any fails (invalid), 2 if the result is unknown.
     """
     steps = None
-    revision = parse_revision(revision)
     given = select_given(options)
     if (system := choose_system(given.get("system"), compose)) is not None:
         options["system"] = given["system"] = system
@@ -54,13 +48,11 @@ def run_command(
         refuse_replaced_options(given)
         steps, merged = load_scenario(scenario, given)
         options = {**options, **merged}
-        file_revision = options.pop("revision", None)
-        revision = revision or file_revision
     environment, reason = choose(options["env"])
     test_options = Options(**{**options, "env": environment})
     seed = random.SystemRandom().randrange(1 << 31) if seed is None else seed
     terminal = Terminal(json)
-    test = define(test_options, seed, scenario=steps, given=given, say=terminal.say, revision=revision)
+    test = define(test_options, seed, scenario=steps, given=given, say=terminal.say)
     require_possible(test)
     if options["env"] != environment:
         terminal.say(f"environment {environment}: {reason}")

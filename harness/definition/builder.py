@@ -67,7 +67,6 @@ def define(
     scenario: Scenario | None = None,
     given: Collection[str] = (),
     say: Callable[[str], None] = lambda notice: None,
-    revision: int | None = None,
     asks_client: bool = True,
 ) -> Test:
     """Build a test from options. Raises a `UsageError` that lists all of their problems.
@@ -75,7 +74,7 @@ def define(
     A mixed rate and the profile are drawn from the seed. A `schedule` or a `scenario` replaces the faults of the
     options. `given` names options that the user has chosen even if they have their default. Imports any user code that
     the options name, and with `asks_client` starts a client process to ask for its operations. `say` reports what is
-    built for that. Without a `revision`, the test gets that of `select_revision`.
+    built for that. If the options name no revision, the test gets that of `select_revision`.
     """
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
@@ -112,7 +111,7 @@ def define(
     if schedule is not None:
         test = with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
     test = validate_test(test, runs_own_code=True)
-    test = _omit_later_actions(test.with_revision(revision or select_revision(test)))
+    test = _omit_later_actions(test.with_revision(test_options.revision or select_revision(test)))
     require_named(test)
     test = apply_profile(test)
     return test if "time_limit" in given else _prolong_nested(test)
@@ -154,10 +153,14 @@ def format_command(test: Test, run: str = "RUN") -> str:
     """Return the command that runs the test again. If no options can express the test, it replays `run`."""
     if test.is_scripted or not follows_from_seed(test):
         return replay_command(run, test)
-    arguments = options.to_arguments(test.options())
-    if test.revision_number != select_revision(test):
-        arguments += ["--revision", str(test.revision_number)]
+    arguments = options.to_arguments(collect_run_options(test))
     return shlex.join(["splitbrain", "run", *arguments, "--seed", str(test.seed)])
+
+
+def collect_run_options(test: Test) -> dict[str, object]:
+    """Return the options with which `splitbrain run` defines the test. A default revision is left out."""
+    is_default = test.revision_number == select_revision(test)
+    return {**test.options(), "revision": None if is_default else test.revision_number}
 
 
 def ask_client(system: type[System], values: Mapping[str, Any], say: Callable[[str], None]) -> Collection[str] | None:

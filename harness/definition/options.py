@@ -14,10 +14,11 @@ from types import NoneType
 from typing import TYPE_CHECKING, Annotated, Any, Final, get_args, get_origin, get_type_hints
 
 import msgspec
-from msgspec import UnsetType
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from splitbrain.harness.clients.base import split_command
+from splitbrain.harness.definition import revisions
 from splitbrain.harness.environments import AUTO, ENVIRONMENTS
 from splitbrain.harness.environments.clock_modes import CLOCKS
 from splitbrain.harness.errors import UsageError
@@ -373,6 +374,16 @@ class Options(Settings, frozen=True, kw_only=True):
     ] = 5.0
     time_limit: Annotated[float, Option("Seconds of operations and faults", maximum=MAX_SECONDS)] = 30.0
     declare(vars(), DERIVED_FIELDS)
+    revision: Annotated[
+        int | None,
+        Option(
+            f"The revision of the harness's behaviour, from {revisions.FIRST} to {revisions.LATEST}; an old seed needs "
+            "that of its run",
+            axis=True,
+            minimum=revisions.FIRST,
+            maximum=revisions.LATEST,
+        ),
+    ] = None
     if TYPE_CHECKING:  # one of the declared fields
         client: str | None = None
 
@@ -405,7 +416,9 @@ PLAN_KEYS: Final[Mapping[str, str]] = {
 
 def is_omitted(name: str, value: object) -> bool:
     """Return whether command lines and campaign cells omit the option: it is unset, or a setting at its default."""
-    return value is None or value is False or (name in Settings.__struct_fields__ and value == OPTIONS[name].default)
+    if value is None or value is UNSET or value is False:
+        return True
+    return name in Settings.__struct_fields__ and value == OPTIONS[name].default
 
 
 def to_arguments(values: Mapping[str, object]) -> list[str]:

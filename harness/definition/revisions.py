@@ -12,9 +12,6 @@ from typing import Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.harness.errors import UsageError
-from splitbrain.harness.safety.escape import short
-
 
 class Behaviour(Struct, frozen=True, kw_only=True):
     """The choices of the harness that change the history of a seed. The defaults are those of the first revision."""
@@ -69,15 +66,6 @@ Revision = Literal[2, 3, 4, 5]
 def find_first_revision(has_behaviour: Callable[[Behaviour], object]) -> int:
     """Return the first revision with some behaviour."""
     return next(number for number, behaviour in BEHAVIOURS.items() if has_behaviour(behaviour))
-
-
-def parse_revision(stated: object) -> int | None:
-    """Return the revision that the user has stated, if any. Raises `UsageError` if this release does not have it."""
-    if stated is None:
-        return None
-    if type(stated) is not int or stated not in BEHAVIOURS:  # `True` is no revision
-        raise UsageError(f"--revision {short(repr(stated))}: must be an integer from {FIRST} to {LATEST}")
-    return stated
 
 
 # Until their last users ask for behaviours.

@@ -8,10 +8,9 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.definition.builder import select_revision
+from splitbrain.harness.definition.builder import collect_run_options
 from splitbrain.harness.definition.command_lines import SENSITIVE_SETTINGS, user_code_flags
 from splitbrain.harness.definition.options import OPTIONS, Options, is_omitted
-from splitbrain.harness.definition.revisions import parse_revision
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.environments.hosts import EXISTING_HOST_ENVIRONMENTS
 from splitbrain.harness.errors import UsageError
@@ -21,7 +20,6 @@ from splitbrain.harness.safety.escape import short
 from splitbrain.harness.safety.untrusted import BadRecord
 
 _STEPS = "steps"
-_REVISION = "revision"
 _MAX_BYTES = 1 << 20
 
 _REPLACED_OPTIONS = ("nemesis", "interval")
@@ -32,21 +30,18 @@ _FILE_OPTIONS = tuple(name for name in OPTIONS if name not in (*_REPLACED_OPTION
 def load_scenario(path: Path, given: Mapping[str, object]) -> tuple[Scenario, dict[str, object]]:
     """Return the steps in a file, and its options overridden by those that the user has `given`. Raises `UsageError`.
 
-    The options include `revision` if the file has it. Custom code that the file names is run only if the user names it
-    too.
+    Custom code that the file names is run only if the user names it too.
     """
     table = _read_table(path)
     try:
         steps = msgspec.convert(table.pop(_STEPS, None), tuple[str, ...])
     except msgspec.ValidationError:
         raise UsageError(f'{path}: `{_STEPS}` must be a list such as ["start kill on leader", "wait 2s"]') from None
-    revision = table.pop(_REVISION, None)
     if unknown := [name for name in table if name not in _FILE_OPTIONS]:
-        known = ", ".join([_STEPS, *_FILE_OPTIONS, _REVISION])
+        known = ", ".join([_STEPS, *_FILE_OPTIONS])
         raise UsageError(f"{path}: unknown key {short(unknown[0])}; choose from {known}")
     try:
         parse_scenario(steps)
-        parse_revision(revision)
         stored = msgspec.convert(table, Options)
     except (UsageError, msgspec.ValidationError) as error:
         problem = str(error).replace(" - at `$.", " for `").removeprefix("scenario, ")
@@ -55,8 +50,6 @@ def load_scenario(path: Path, given: Mapping[str, object]) -> tuple[Scenario, di
     if flags := user_code_flags(system, workload):
         raise UsageError(f"{path}: the scenario runs custom code; if you trust that, add {' '.join(flags)}")
     options = {name: getattr(stored, name) for name in table}
-    if revision is not None:
-        options[_REVISION] = revision
     return steps, {**options, **given}
 
 
@@ -80,9 +73,7 @@ def _read_table(path: Path) -> dict[str, object]:
 def format_scenario(test: Test, comments: Sequence[str]) -> str:
     """Return the file that `load_scenario` reads back as this test, which must have a scenario."""
     assert test.environment not in EXISTING_HOST_ENVIRONMENTS
-    options = {name: value for name, value in test.options().items() if name in _FILE_OPTIONS}
-    if test.revision_number != select_revision(test):
-        options[_REVISION] = test.revision_number
+    options = {name: value for name, value in collect_run_options(test).items() if name in _FILE_OPTIONS}
     lines = [
         *(f"# {short(comment, 1000)}" for comment in comments),
         *(f"{name} = {_format_value(value)}" for name, value in options.items() if not is_omitted(name, value)),

@@ -9,6 +9,7 @@ import shlex
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from splitbrain.harness.definition import options
 from splitbrain.harness.definition.options import (
@@ -36,6 +37,8 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
     interval: float | None = None
     time_limit: float | None = None
     declare(vars(), {name: options.DERIVED_FIELDS[name] for name in (*Timeouts._fields, *sorted(OPTIONAL_SETTINGS))})
+    revision: Integer | UnsetType = UNSET
+    """Unset instead of None, so that a cell without a revision is stored as earlier releases stored it."""
     if TYPE_CHECKING:  # some of the declared fields
         client: str | None = None
         preload: int | None = None
@@ -46,7 +49,7 @@ class Cell(Settings, frozen=True, kw_only=True, order=True):
         A cell spells out the default list of faults. It is an option only if the plan `names_faults`.
         """
         cell = self if names_faults or self.nemesis != DEFAULT else msgspec.structs.replace(self, nemesis=None)
-        return {name: value for name, value in msgspec.structs.asdict(cell).items() if value is not None}
+        return {name: value for name, value in msgspec.structs.asdict(cell).items() if value not in (None, UNSET)}
 
     def __str__(self) -> str:
         """Return the cell in one line: `sim nodes=5 nemesis=partition,kill`."""

@@ -283,6 +283,14 @@ def load_results(directory: Path) -> SavedResults:
     return msgspec.structs.replace(results, command=command)
 
 
+def read_stored_command(directory: Path) -> str:
+    """Return the command in `results.json` without the upgrades of `load_results`; "" if the file is unreadable."""
+    try:
+        return untrusted.load(directory / RESULTS, SavedResults).command
+    except BadRecord:
+        return ""
+
+
 def _state_revision(results: SavedResults, directory: Path) -> SavedResults:
     """Return the results with `--revision` in their command, if its seed would otherwise give another run by now."""
     # The default has not moved for the simulated Raft outside `explore`, which has neither `versions` nor a profile.

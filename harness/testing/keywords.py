@@ -11,7 +11,7 @@ import msgspec
 
 from splitbrain.harness.definition.builder import define, select_revision
 from splitbrain.harness.definition.options import OPTIONS, Options
-from splitbrain.harness.definition.revisions import CLOSING_AUDIT, parse_revision
+from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.definition.scenario_file import load_scenario
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
@@ -33,7 +33,6 @@ def define_case(
     operations: Iterable[ScheduledOperation | Mapping[str, object]] | None = None,
     scenario: Sequence[str] | str | Path | None = None,
     compose: str | Path | Sequence[str | Path] | None = None,
-    revision: int | None = None,
     **overrides: Any,  # noqa: ANN401 - validated here
 ) -> Test:
     """Return the test that `splitbrain run` would define with these options, but with `DEFAULTS` as defaults.
@@ -43,7 +42,7 @@ def define_case(
     `select_case_revision`. Raises `UsageError`, which lists every problem.
     """
     if unknown := [name for name in overrides if name not in OPTIONS]:
-        known = [*OPTIONS, "compose", "schedule", "scenario", "operations", "revision"]
+        known = [*OPTIONS, "compose", "schedule", "scenario", "operations"]
         raise UsageError(f"{', '.join(unknown)}: unknown option; choose from {', '.join(known)}")
     if (
         system := choose_system(overrides.get("system"), None if compose is None else join_compose_files(compose))
@@ -51,11 +50,10 @@ def define_case(
         overrides["system"] = system
     if scenario is not None and schedule is not None:
         raise UsageError("scenario: it cannot be combined with `schedule`")
-    revision = parse_revision(revision)
+    if overrides.get("revision") is None:  # None must not override the revision of a scenario file
+        overrides.pop("revision", None)
     if isinstance(scenario, str | Path):
         scenario, overrides = load_scenario(Path(scenario), overrides)
-        file_revision = parse_revision(overrides.pop("revision", None))
-        revision = revision or file_revision
     try:
         steps = msgspec.convert(scenario, tuple[str, ...] | None)
     except msgspec.ValidationError as error:
@@ -76,9 +74,8 @@ def define_case(
         steps,
         given=overrides,
         say=lambda notice: print(notice, file=sys.stderr),
-        revision=revision,
     )
-    return test.with_revision(revision or select_case_revision(test))
+    return test.with_revision(options.revision or select_case_revision(test))
 
 
 def states_revision(keywords: Mapping[str, object]) -> bool:
@@ -88,8 +85,8 @@ def states_revision(keywords: Mapping[str, object]) -> bool:
     scenario = keywords.get("scenario")
     if not isinstance(scenario, str | Path):
         return False
-    _, options = load_scenario(Path(scenario), {name: keywords[name] for name in OPTIONS if name in keywords})
-    return "revision" in options
+    _, options = load_scenario(Path(scenario), {name: keywords[name] for name in OPTIONS if keywords.get(name)})
+    return options.get("revision") is not None
 
 
 def select_case_revision(test: Test) -> int:

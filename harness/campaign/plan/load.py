@@ -31,7 +31,8 @@ def load_plan(path: Path | None, options: Table) -> Plan:
 
     The plan's name defaults to that of the file.
     """
-    table = _default_to_docker(apply_overrides(_rename_compose(_read_toml(path)) if path is not None else {}, options))
+    written = {} if path is None else _move_revision(_rename_compose(_read_toml(path)), path)
+    table = _default_to_docker(apply_overrides(written, options))
     if path is not None:
         table = {"name": re.sub(r"[^a-z0-9_.-]", "-", path.stem.lower()).lstrip("-_.") or "campaign", **table}
     source = str(path) if path is not None else "the plan"
@@ -53,6 +54,17 @@ def _rename_compose(table: Table) -> Table:
     if not isinstance(axes, Mapping) or "compose" not in axes or "system" in axes:
         return table
     return {**table, "axes": {"system" if name == "compose" else name: values for name, values in axes.items()}}
+
+
+def _move_revision(table: Table, path: Path) -> Table:
+    """Return the table with its key `revision` moved to the axes. Raises `UsageError` if they have one too."""
+    axes = table.get("axes", {})
+    if "revision" not in table or not isinstance(axes, Mapping):
+        return table
+    if "revision" in axes:
+        raise UsageError(f"{path}: revision: given as a key and as an axis; remove one")
+    others = {name: value for name, value in table.items() if name != "revision"}
+    return {**others, "axes": {**axes, "revision": table["revision"]}}
 
 
 def _default_to_docker(table: dict[str, Any]) -> dict[str, Any]:

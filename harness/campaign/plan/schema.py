@@ -19,9 +19,12 @@ from pydantic import (
     Field,
     GetCoreSchemaHandler,
     GetJsonSchemaHandler,
+    PlainSerializer,
     PositiveInt,
     StrictBool,
     ValidationInfo,
+    ValidatorFunctionWrapHandler,
+    WrapValidator,
     create_model,
     field_validator,
     model_validator,
@@ -163,11 +166,20 @@ def _build_value_type(option: Option) -> Any:  # noqa: ANN401 - a type that is m
     return Annotated[Text if option.kind is str else option.kind, _OptionValidator(option)]
 
 
+def _accept_none(value: object, validate: ValidatorFunctionWrapHandler) -> object:
+    return value if value == NONE else validate(value)
+
+
 def _build_axis_field(option: Option) -> tuple[object, list[object]]:
     """Return the type and the default of an axis: a list of values, or a single one."""
     if option.default is None:
         option = replace(option, choices=(NONE, *option.choices) if option.choices else (), default=NONE)
-    return Annotated[list[_build_value_type(option)], *_AXIS_ANNOTATIONS], [option.default]  # type: ignore[misc]
+    kind = _build_value_type(option)
+    if option.default == NONE and option.kind is not str:
+        # A union would report each wrong number twice: as out of range, and as different from `NONE`.
+        validator = WrapValidator(_accept_none, json_schema_input_type=kind | Literal["none"])
+        kind = Annotated[kind, validator, PlainSerializer(lambda value: value)]
+    return Annotated[list[kind], *_AXIS_ANNOTATIONS], [option.default]  # type: ignore[valid-type]
 
 
 def _build_key_field(option: Option) -> tuple[object, object]:
@@ -335,8 +347,17 @@ class Gate(_StrictModel):
     thresholds: list[Annotated[str, AfterValidator(_validate_threshold)]] = []
 
 
+def _add_revision_key(schema: dict[str, Any]) -> None:
+    option = OPTIONS["revision"]
+    bounds = {"minimum": option.minimum, "maximum": option.maximum}
+    schema["properties"]["revision"] = {"type": "integer", **bounds, "title": "Revision"}
+
+
 class Plan(_StrictModel):
     """The plan of a campaign."""
+
+    # `load_plan` moves the key `revision` to the axes.
+    model_config = ConfigDict(json_schema_extra=_add_revision_key)
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_.-]{0,62}$")] = "campaign"
     axes: Axes = Axes()
@@ -419,8 +440,10 @@ class Plan(_StrictModel):
 
     def to_record(self) -> dict[str, Any]:
         """Return the plan as a campaign stores it: with all defaults spelled out, except those that are open."""
-        unused = set() if self.budget.until_all_hit else {"until_all_hit"}  # earlier releases do not know it
-        record = self.model_dump(mode="json", exclude={"axes": self.open_axes, "budget": unused})
+        # Earlier releases do not know these settings, so they are stored only if they are used.
+        unused_budget = set() if self.budget.until_all_hit else {"until_all_hit"}
+        unused_axes = {"revision"} if self.axes.revision == [NONE] else set()
+        record = self.model_dump(mode="json", exclude={"axes": self.open_axes | unused_axes, "budget": unused_budget})
         if self.has_open_time_limit:
             del record["time_limit_s"]
         return record

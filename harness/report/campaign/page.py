@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from urllib.parse import quote
 
+from msgspec import UNSET
+
 from splitbrain.harness.campaign.gate.compare import compare_campaigns
 from splitbrain.harness.campaign.gate.decision import GateDecision, evaluate_gate
 from splitbrain.harness.campaign.gate.failures import ListedFailure, find_repeated_tests, list_failures
@@ -273,7 +275,7 @@ _LEGEND = (
 
 def _format_axis_value(cell: Cell, axis: str) -> str:
     value = getattr(cell, axis)
-    return "default" if value is None else format_value(value)
+    return "default" if value in (None, UNSET) else format_value(value)
 
 
 def _render_cell(rows: Sequence[Row], url_for: Callable[[str], str]) -> str:

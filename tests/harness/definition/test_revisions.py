@@ -19,6 +19,7 @@ from splitbrain.harness.report.regression import render_simulated_test
 from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.stored_runs.run import load_results
+from splitbrain.harness.stored_runs.verification import read_run_row
 from splitbrain.harness.testing.keywords import define_case
 from splitbrain.harness.testing.run import run_case
 from support.preloaded import run_forked
@@ -62,18 +63,18 @@ def test_only_explicit_operations_keep_a_scripted_test_as_it_was(options, stored
 
 @pytest.mark.parametrize("stated", [0, LATEST + 1, True, 3.0, "3"])
 def test_an_unknown_revision_is_refused(stated):
-    with pytest.raises(UsageError, match=f"must be an integer from 1 to {LATEST}"):
+    with pytest.raises(UsageError, match="revision"):
         define_case(seed=1, revision=stated)
 
 
 @every_revision
 @pytest.mark.parametrize(("nemesis", "default"), [("all", FIRST), ("explore", LATEST)])
-def test_the_command_states_a_revision_that_differs_but_keeps_its_cell(nemesis, default, revision):
+def test_the_command_and_its_cell_state_a_revision_that_differs(nemesis, default, revision):
     test = define_case(seed=1, nemesis=nemesis, revision=revision)
     command = format_command(test)
     assert (f"--revision {revision}" in command) == (revision != default)
-    cell, _ = parse_run_command(format_command(test.with_revision(default)))
-    assert parse_run_command(command) == (cell, 1)
+    cell, _ = parse_run_command(command)
+    assert cell.revision == (UNSET if revision == default else revision)
 
 
 def test_the_command_of_a_simulation_repeats_its_digest(tmp_path):
@@ -86,9 +87,11 @@ def test_the_command_of_a_simulation_repeats_its_digest(tmp_path):
 def test_the_command_that_an_earlier_release_stored_gets_its_revision(tmp_path):
     run = run_case(define_case(nemesis="explore:elections", revision=EPISODES, **SHORT), tmp_path)
     assert load_results(run.directory).command == run.results.command
+    assert read_run_row(tmp_path, run.directory).cell.revision == 2
     file = run.directory / "results.json"
     file.write_text(file.read_text().replace(" --revision 2", ""))
     assert load_results(run.directory).command.endswith("--seed 1 --revision 2")
+    assert read_run_row(tmp_path, run.directory).cell.revision is UNSET
 
 
 @every_revision

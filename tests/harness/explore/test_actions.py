@@ -22,8 +22,8 @@ from support import SUPPORT
 STORE = str(SUPPORT / "maintained_store.py")
 
 
-def define_test(system="etcd", nemesis="explore", seed=1, revision=None, nodes=3, **options):
-    return define(Options(system=system, env="local", nodes=nodes, nemesis=nemesis, **options), seed, revision=revision)
+def define_test(system="etcd", nemesis="explore", seed=1, nodes=3, **options):
+    return define(Options(system=system, env="local", nodes=nodes, nemesis=nemesis, **options), seed)
 
 
 @pytest.mark.parametrize(
