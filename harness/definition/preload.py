@@ -8,7 +8,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.harness.definition import profiles
-from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.auditable import Auditable
@@ -38,7 +37,7 @@ def draw_preload(test: Test, possible: Sequence[str], rotation: int) -> Test:
     suitable = [name for name in possible if name in profiles.POINT_PROFILES and name != profiles.FIRST_START]
     if test.variation is UNSET or test.variation.profile not in suitable:
         return test
-    if test.preload is not UNSET or not test.has_revision(REALISTIC_DATA) or find_preload_obstacle(test):
+    if test.preload is not UNSET or not test.behaviour.preloads or find_preload_obstacle(test):
         return test
     turn = rotation + suitable.index(test.variation.profile) + 1
     return replace(test, variation=replace(test.variation, preloads=turn % _PERIOD == 0))

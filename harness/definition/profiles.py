@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from splitbrain.harness.definition.revisions import REALISTIC_DATA
+from splitbrain.harness.definition.revisions import find_first_revision
 from splitbrain.harness.nemesis import FAULTS
 from splitbrain.harness.nemesis.option import Exploration
 from splitbrain.harness.safety.escape import short
@@ -123,7 +123,8 @@ def find_obstacle(profile: str, situation: Situation) -> str | None:
         if not situation.select(*alternatives):
             return f"it needs the fault {' or '.join(alternatives)}"
     if profile == ACTIONS and situation.predates_actions:
-        return f"it needs --revision {REALISTIC_DATA} or later"
+        needed = find_first_revision(lambda behaviour: behaviour.has_actions)
+        return f"it needs --revision {needed} or later"
     if profile == ACTIONS and not situation.actions:
         return f"it needs one of the adapter's own faults, or {' or '.join(ACTION_FAULTS)}"
     return "every fault is excluded" if profile == MIX and not situation.faults else None

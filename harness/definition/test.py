@@ -20,7 +20,7 @@ from splitbrain.harness.clients.base import ClientCommand
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.options import OPTIONAL_SETTINGS, OPTIONS, OptionalSettings, Settings, declare
 from splitbrain.harness.definition.presets import Variation
-from splitbrain.harness.definition.revisions import BEHAVIOURS, FIRST, REALISTIC_DATA, Behaviour, Revision
+from splitbrain.harness.definition.revisions import BEHAVIOURS, FIRST, Behaviour, Revision, find_first_revision
 from splitbrain.harness.definition.spellings import Spellings
 from splitbrain.harness.environments.base import Capability
 from splitbrain.harness.errors import UsageError
@@ -99,7 +99,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
     If there is a `variation`, then the test includes what was drawn for its seed (`definition.variation`).
     `explore` is the request of `--nemesis explore`. The main phase ends early after `max_operations`.
 
-    `behaviour_revision` selects how the harness behaves (`definition.revisions`).
+    `behaviour_revision` is the stored number that selects the `behaviour` of the harness (`definition.revisions`).
     """
 
     __test__ = False  # or pytest would collect it
@@ -153,7 +153,7 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
             return None
         key_count = MAX_DRAWN_KEYS if self.draws_preload else self.preload or 0
         operation_bytes = _DISK_BYTES_PER_OPERATION
-        if self.has_revision(REALISTIC_DATA):
+        if self.behaviour.varies_data:
             operation_bytes = _DISK_BYTES_PER_PADDED_OPERATION
         size = self.rate * self.time_limit_s * operation_bytes + key_count * _DISK_BYTES_PER_PRELOADED_KEY
         return _BASE_DISK_MEGABYTES + math.ceil(size / (1 << 20))
@@ -293,8 +293,9 @@ class Test(Settings, OptionalSettings, frozen=True, kw_only=True, forbid_unknown
 
         Raises `UsageError` if the test needs a later one.
         """
-        if self.preload and number < REALISTIC_DATA:
-            raise UsageError(f"--preload: it needs revision {REALISTIC_DATA} or later, not {number}; omit --revision")
+        if self.preload and not BEHAVIOURS[number].preloads:
+            needed = find_first_revision(lambda behaviour: behaviour.preloads)
+            raise UsageError(f"--preload: it needs revision {needed} or later, not {number}; omit --revision")
         return msgspec.structs.replace(self, behaviour_revision=UNSET if number == FIRST else number)
 
     def has_revision(self, revision: Revision) -> bool:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from splitbrain.harness.definition import options, presets, profiles
 from splitbrain.harness.definition.preload import draw_preload
 from splitbrain.harness.definition.presets import Variation
-from splitbrain.harness.definition.revisions import REALISTIC_DATA
 from splitbrain.harness.definition.test import (
     MAX_OPERATIONS,
     MIN_NODES_FOR_LASTING_FAULT,
@@ -201,7 +200,7 @@ def find_situation(test: Test) -> profiles.Situation:
         custom=list(list_custom_faults(system)),
         custom_with_stop=[name for name, fault in list_custom_faults(system).items() if has_stop(fault)],
         unsupported=unsupported,
-        predates_actions=not test.has_revision(REALISTIC_DATA),
+        predates_actions=not test.behaviour.has_actions,
     )
 
 
