@@ -12,8 +12,9 @@ from msgspec import UNSET, UnsetType
 
 from splitbrain.checkers.models.properties import EVENTUAL, REDELIVERS, SESSION_SCANS, WeakConsistency
 from splitbrain.harness.clients.cas_objects import TRANSITIONS
-from splitbrain.harness.definition import options, revisions
+from splitbrain.harness.definition import options
 from splitbrain.harness.definition.command_lines import replay_command
+from splitbrain.harness.definition.default_revision import SeedSource, select_revision
 from splitbrain.harness.definition.options import Options, Settings, parse_concurrency
 from splitbrain.harness.definition.profiles import MIX, NESTED, NESTED_EPISODES
 from splitbrain.harness.definition.test import (
@@ -33,7 +34,6 @@ from splitbrain.harness.generator.explicit import Operations
 from splitbrain.harness.nemesis import fault_type, sort_fault_names
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule, recorded_tuning
 from splitbrain.harness.nemesis.faults.data import DataFault
-from splitbrain.harness.nemesis.faults.membership import MembershipFault
 from splitbrain.harness.nemesis.option import (
     DEFAULT,
     Exploration,
@@ -68,13 +68,14 @@ def define(
     given: Collection[str] = (),
     say: Callable[[str], None] = lambda notice: None,
     asks_client: bool = True,
+    seed_source: SeedSource = SeedSource.COMMAND,
 ) -> Test:
     """Build a test from options. Raises a `UsageError` that lists all of their problems.
 
     A mixed rate and the profile are drawn from the seed. A `schedule` or a `scenario` replaces the faults of the
     options. `given` names options that the user has chosen even if they have their default. Imports any user code that
     the options name, and with `asks_client` starts a client process to ask for its operations. `say` reports what is
-    built for that. If the options name no revision, the test gets that of `select_revision`.
+    built for that. If the options name no revision, the default depends on the `seed_source`.
     """
     values = msgspec.structs.asdict(test_options)
     if errors := options.find_option_problems(values, test_options.env):
@@ -111,7 +112,8 @@ def define(
     if schedule is not None:
         test = with_schedule(_adopt_recorded_tuning(test, schedule), schedule)
     test = validate_test(test, runs_own_code=True)
-    test = _omit_later_actions(test.with_revision(test_options.revision or select_revision(test)))
+    revision = test_options.revision or select_revision(test, seed_source)
+    test = _omit_later_actions(test.with_revision(revision))
     require_named(test)
     test = apply_profile(test)
     return test if "time_limit" in given else _prolong_nested(test)
@@ -119,7 +121,7 @@ def define(
 
 def _omit_later_actions(test: Test) -> Test:
     """Return the test without the faults that `all` and `explore` did not select in its revision."""
-    if test.has_revision(revisions.REALISTIC_DATA):
+    if test.behaviour.has_actions:
         return test
     later = [name for name, fault in list_custom_faults(test.system_class).items() if is_added_action(fault)]
     nemesis = tuple(spec for spec in test.nemesis if spec.named or spec.name not in later)
@@ -128,25 +130,11 @@ def _omit_later_actions(test: Test) -> Test:
 
 def _prolong_nested(test: Test) -> Test:
     """Give the profile `nested` its episodes. They become an option, since the test's command states a time limit."""
-    is_due = test.profile == NESTED and test.environment != "sim" and test.has_revision(revisions.REALISTIC_DATA)
+    is_due = test.profile == NESTED and test.environment != "sim" and test.behaviour.prolongs_nested
     if not is_due or not test.explore or test.explore.nested_episodes:
         return test
     explore = msgspec.structs.replace(test.explore, nested_episodes=NESTED_EPISODES)
     return msgspec.structs.replace(test, explore=explore)
-
-
-def select_revision(test: Test) -> int:
-    """Return the revision that `splitbrain run` gives the test if none is stated. Imports the adapter."""
-    has_built_in_nodes = test.environment == "sim" and not test.simulates_programs
-    keeps_digest = test.operations is not None or (has_built_in_nodes and not test.explore)
-    if not keeps_digest or test.preload:
-        return revisions.LATEST
-
-    # Known bugs are pinned to the seeds of these tests, so they stay as earlier releases defined them.
-    changes_members = any(spec.name == MembershipFault.name for spec in test.as_requested.nemesis)
-    if test.explore or (changes_members and not test.simulates_raft):
-        return revisions.EPISODES
-    return revisions.FIRST
 
 
 def format_command(test: Test, run: str = "RUN") -> str:

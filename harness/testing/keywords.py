@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from splitbrain.harness.definition.builder import define, select_revision
+from splitbrain.harness.definition.builder import define
+from splitbrain.harness.definition.default_revision import SeedSource, select_revision
 from splitbrain.harness.definition.options import OPTIONS, Options
-from splitbrain.harness.definition.revisions import CLOSING_AUDIT
 from splitbrain.harness.definition.scenario_file import load_scenario
 from splitbrain.harness.definition.test import Test
 from splitbrain.harness.errors import UsageError
@@ -19,14 +20,44 @@ from splitbrain.harness.generator.explicit import Operations, ScheduledOperation
 from splitbrain.harness.nemesis.explicit_schedule import FaultWindow, Schedule
 from splitbrain.harness.systems import choose_system
 from splitbrain.harness.systems.names import join_compose_files
-from splitbrain.harness.systems.support import list_own_attributes
-from splitbrain.harness.workloads import WORKLOADS
 
 DEFAULTS: Mapping[str, object] = {"env": "sim", "time_limit": 10.0}
 """The defaults that differ from those of `splitbrain run`: a suite has many tests, so each must be fast."""
 
 
-def define_case(
+@dataclass(frozen=True, kw_only=True)
+class Case:
+    """A test of a user's suite for one seed, with the facts that decide its revision.
+
+    Two more facts emerge only after `test` is defined: the environment that `auto` stands for, and whether the client
+    can delete.
+    """
+
+    test: Test
+    seed_source: SeedSource
+    names_revision: bool
+
+    @property
+    def pins_bare_seed(self) -> bool:
+        """Whether the code of the test has its seed, but no revision."""
+        return self.seed_source is SeedSource.PINNED and not self.names_revision
+
+    def define_for(self, environment: str, *, client_deletes: bool = False) -> Test:
+        """Return the test in the environment that was chosen for it, with the revision that it gets there."""
+        test = msgspec.structs.replace(self.test, environment=environment)
+        if self.names_revision:
+            return test
+        return test.with_revision(select_revision(test, self.seed_source, client_deletes=client_deletes))
+
+
+def define_case(**keywords: Any) -> Test:  # noqa: ANN401 - see `parse_case`
+    """Return the test that these keywords of `parse_case` define with a pinned seed. Raises `UsageError`."""
+    return parse_case(SeedSource.PINNED, **keywords).test
+
+
+def parse_case(
+    seed_source: SeedSource,
+    /,
     *,
     seed: int,
     schedule: Iterable[FaultWindow | Mapping[str, object]] | None = None,
@@ -34,12 +65,12 @@ def define_case(
     scenario: Sequence[str] | str | Path | None = None,
     compose: str | Path | Sequence[str | Path] | None = None,
     **overrides: Any,  # noqa: ANN401 - validated here
-) -> Test:
-    """Return the test that `splitbrain run` would define with these options, but with `DEFAULTS` as defaults.
+) -> Case:
+    """Return the case with these options of `splitbrain run`, but with `DEFAULTS` as defaults.
 
     A `schedule` fixes the faults, so that `nemesis` and `interval` are ignored. So does a `scenario`: a list of
-    steps, or the path of a file. With `operations`, clients perform only those. The default `revision` is that of
-    `select_case_revision`. Raises `UsageError`, which lists every problem.
+    steps, or the path of a file. With `operations`, clients perform only those. Raises `UsageError`, which lists
+    every problem.
     """
     if unknown := [name for name in overrides if name not in OPTIONS]:
         known = [*OPTIONS, "compose", "schedule", "scenario", "operations"]
@@ -74,36 +105,9 @@ def define_case(
         steps,
         given=overrides,
         say=lambda notice: print(notice, file=sys.stderr),
+        seed_source=seed_source,
     )
-    return test.with_revision(options.revision or select_case_revision(test))
-
-
-def states_revision(keywords: Mapping[str, object]) -> bool:
-    """Return whether these keywords of `define_case`, or the scenario file that they name, choose a revision."""
-    if keywords.get("revision") is not None:
-        return True
-    scenario = keywords.get("scenario")
-    if not isinstance(scenario, str | Path):
-        return False
-    _, options = load_scenario(Path(scenario), {name: keywords[name] for name in OPTIONS if keywords.get(name)})
-    return options.get("revision") is not None
-
-
-def select_case_revision(test: Test) -> int:
-    """Return the revision of a test whose keywords state none. Imports the adapter."""
-    revision = select_revision(test)
-    if test.environment != "sim" or _needs_realistic_data(test):
-        return revision
-    # A test that an earlier release exported may have only a seed, to which later revisions give another main phase.
-    return min(revision, CLOSING_AUDIT)
-
-
-def _needs_realistic_data(test: Test) -> bool:
-    """Return whether the test uses something that no release had before that revision, so that no old seed has it."""
-    is_always_eventual = WORKLOADS.find(test.workload).consistency is not None
-    system = test.system_class
-    declares_sizes = "max_value_bytes" in list_own_attributes(system) and system.max_value_bytes is not None
-    return bool(test.preload) or is_always_eventual or (declares_sizes and test.simulates_programs)
+    return Case(test=test, seed_source=seed_source, names_revision=options.revision is not None)
 
 
 def _parse_operations(operations: Iterable[ScheduledOperation | Mapping[str, object]]) -> Operations:

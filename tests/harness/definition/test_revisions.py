@@ -10,8 +10,9 @@ from msgspec import UNSET
 
 from splitbrain import simulate
 from splitbrain.harness.definition.builder import define, format_command
+from splitbrain.harness.definition.default_revision import SeedSource
 from splitbrain.harness.definition.options import Options
-from splitbrain.harness.definition.revisions import CLOSING_AUDIT, EPISODES, FIRST, LATEST
+from splitbrain.harness.definition.revisions import FIRST, LATEST
 from splitbrain.harness.definition.scenario_file import format_scenario
 from splitbrain.harness.errors import UsageError
 from splitbrain.harness.replay.plan import build_replay_test
@@ -20,11 +21,13 @@ from splitbrain.harness.stored_runs.artefact import build_artefact
 from splitbrain.harness.stored_runs.jobs import parse_run_command
 from splitbrain.harness.stored_runs.run import load_results
 from splitbrain.harness.stored_runs.verification import read_run_row
-from splitbrain.harness.testing.keywords import define_case
+from splitbrain.harness.testing.keywords import define_case, parse_case
 from splitbrain.harness.testing.run import run_case
+from support import SUPPORT
 from support.preloaded import run_forked
 
 PROGRAM = str(Path(__file__).parents[3] / "examples/job_queue/job_queue.py")
+WITH_SIZES = f"{SUPPORT / 'matrix_system.py'}:Matrix"
 SHORT = {"seed": 1, "nodes": 3, "rate": 10, "time_limit": 2}
 STEPS = ["start kill on n1"]
 
@@ -32,19 +35,41 @@ every_revision = pytest.mark.parametrize("revision", range(FIRST, LATEST + 1))
 
 
 @pytest.mark.parametrize(
-    ("options", "of_run", "of_marker"),
+    ("options", "of_run", "pinned", "unpinned"),
     [
-        ({"env": "sim"}, FIRST, FIRST),
-        ({"env": "sim", "nemesis": "all"}, FIRST, FIRST),
-        ({"env": "sim", "nemesis": "explore"}, LATEST, CLOSING_AUDIT),
-        ({"env": "sim", "system": PROGRAM}, LATEST, CLOSING_AUDIT),
-        ({"env": "docker"}, LATEST, LATEST),
-        ({"env": "vm"}, LATEST, LATEST),
+        ({"env": "sim"}, FIRST, FIRST, FIRST),
+        ({"env": "sim", "nemesis": "all"}, FIRST, FIRST, FIRST),
+        ({"env": "sim", "preload": 5}, LATEST, 5, LATEST),
+        ({"env": "sim", "nemesis": "explore"}, LATEST, 3, LATEST),
+        ({"env": "sim", "system": PROGRAM}, LATEST, 3, LATEST),
+        ({"env": "sim", "system": WITH_SIZES}, LATEST, 5, LATEST),
+        ({"env": "sim", "system": PROGRAM, "revision": 2}, 2, 2, 2),
+        ({"env": "docker"}, LATEST, LATEST, LATEST),
+        ({"env": "vm"}, LATEST, LATEST, LATEST),
     ],
 )
-def test_the_default_depends_on_what_runs_and_who_asks(options, of_run, of_marker):
+def test_the_default_depends_on_what_runs_and_on_the_source_of_the_seed(options, of_run, pinned, unpinned):
     assert define(Options(**options), 1).revision_number == of_run
-    assert define_case(seed=1, **options).revision_number == of_marker
+    assert parse_case(SeedSource.PINNED, seed=1, **options).test.revision_number == pinned
+    assert parse_case(SeedSource.SESSION, seed=1, **options).test.revision_number == unpinned
+
+
+@pytest.mark.parametrize(
+    ("options", "pinned", "unpinned"),
+    [({}, FIRST, FIRST), ({"system": PROGRAM}, 3, LATEST), ({"system": PROGRAM, "operations": []}, FIRST, LATEST)],
+)
+def test_auto_gets_the_default_of_the_environment_that_is_chosen(options, pinned, unpinned):
+    for source, revision in ((SeedSource.PINNED, pinned), (SeedSource.SESSION, unpinned)):
+        case = parse_case(source, seed=1, env="auto", **options)
+        assert case.define_for("sim").revision_number == revision
+
+
+@pytest.mark.parametrize(
+    ("options", "revision"), [({}, 5), ({"revision": None}, 5), ({"revision": 3}, 3), ({"operations": []}, FIRST)]
+)
+def test_a_client_that_deletes_moves_only_the_default_of_a_generated_workload(options, revision):
+    case = parse_case(SeedSource.PINNED, seed=1, system=PROGRAM, **options)
+    assert case.define_for("sim", client_deletes=True).revision_number == revision
 
 
 @pytest.mark.parametrize(
@@ -53,7 +78,7 @@ def test_the_default_depends_on_what_runs_and_who_asks(options, of_run, of_marke
         ({"env": "local", "scenario": STEPS}, LATEST),
         ({"env": "local", "schedule": []}, LATEST),
         ({"env": "local", "operations": []}, UNSET),
-        ({"env": "local", "operations": [], "nemesis": "membership"}, EPISODES),
+        ({"env": "local", "operations": [], "nemesis": "membership"}, 2),
         ({"system": PROGRAM, "operations": []}, UNSET),
     ],
 )
@@ -85,7 +110,7 @@ def test_the_command_of_a_simulation_repeats_its_digest(tmp_path):
 
 
 def test_the_command_that_an_earlier_release_stored_gets_its_revision(tmp_path):
-    run = run_case(define_case(nemesis="explore:elections", revision=EPISODES, **SHORT), tmp_path)
+    run = run_case(define_case(nemesis="explore:elections", revision=2, **SHORT), tmp_path)
     assert load_results(run.directory).command == run.results.command
     assert read_run_row(tmp_path, run.directory).cell.revision == 2
     file = run.directory / "results.json"
@@ -118,4 +143,11 @@ def test_a_scenario_file_keeps_its_revision_unless_another_is_stated(revision, t
     file = tmp_path / "scenario.toml"
     file.write_text(format_scenario(define_case(seed=1, env="local", scenario=STEPS, revision=revision), []))
     assert define_case(seed=1, scenario=file).revision_number == revision
-    assert define_case(seed=1, scenario=file, revision=EPISODES).revision_number == EPISODES
+    assert define_case(seed=1, scenario=file, revision=2).revision_number == 2
+
+
+@pytest.mark.integration
+def test_a_failure_of_simulate_prints_the_keywords_that_repeat_it():
+    options = {"nodes": 3, "nemesis": "partition:leader", "interval": 1, "time_limit": 3, "rate": 100, "mutant": "C1"}
+    with pytest.raises(AssertionError, match="seed=2, revision=1"):
+        simulate(seed=2, **options).assert_valid()
