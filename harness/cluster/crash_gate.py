@@ -15,7 +15,7 @@ _POLL_S = 0.02
 
 
 class CrashGate:
-    """The gate is closed from just before such a crash until its nodes have been started again."""
+    """A gate for actions. It is closed from just before a crash until the crashed nodes have been started again."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime

@@ -19,7 +19,7 @@ _POLL_S = 0.02
 
 
 class FaultSupervisor(Protocol):
-    """What the nemesis provides to the custom faults that stop and start nodes."""
+    """The services that the nemesis provides to the custom faults that stop and start nodes."""
 
     def find_holder(self, node: Node) -> str | None:
         """Return the built-in fault that controls the node's processes, if any."""

@@ -68,7 +68,7 @@ async def quote_exit(machines: Machines, node: Node) -> str | None:
 
 
 class ExitMonitor:
-    """Collects the exits of an environment's nodes in `seen`."""
+    """A monitor that collects the exits of an environment's nodes in `seen`."""
 
     def __init__(self, machines: Machines) -> None:
         self.seen: list[Exit] = []

@@ -9,7 +9,7 @@ from splitbrain.harness.systems.base import NodeStatus
 
 
 class Leadership:
-    """Follows the leader of a cluster. `failovers` is a lower bound: a leader that is never asked goes unnoticed."""
+    """A record of a cluster's leaders. `failovers` is a lower bound: a leader that is never asked goes unnoticed."""
 
     def __init__(self) -> None:
         self.failovers = 0

@@ -216,7 +216,7 @@ class Members:
 
 
 class CallError(NamedTuple):
-    """How a call of `add_member` or `remove_member` failed, with the name of the exception's class if it raised one."""
+    """The failure of a call of `add_member` or `remove_member`. `exception` names the class of what it raised."""
 
     message: str
     exception: str | None = None

@@ -80,7 +80,7 @@ _PARTS: Final = {
 
 
 class Situation(Struct, frozen=True):
-    """What a run has to work with. `no_points` says why there are no crash points, if there are none.
+    """The nodes and faults that a run has to work with. `no_points` says why it has no crash points, if it has none.
 
     `custom` names the adapter's own faults, and `unsupported` the built-in actions for which it has no method.
     """

@@ -73,7 +73,7 @@ class Artefact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class OtherVersion(UsageError):  # noqa: N818 - as its base class
-    """This version cannot read or run a record written by another version. The message names both versions."""
+    """The error for a record of another version that cannot be read or run. The message names both versions."""
 
 
 def build_artefact(test: Test, results: Results | None, events: Sequence[Event]) -> Artefact:

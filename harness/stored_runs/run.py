@@ -54,10 +54,14 @@ _SETTING_FIELDS = {field.name: (field.type, field.default) for field in msgspec.
 
 
 class _Isolation(msgspec.Struct, frozen=True):
+    """The isolation level in the stored result of a check."""
+
     level: str
 
 
 class _Failure(msgspec.Struct, frozen=True):
+    """One failure in the stored result of a check."""
+
     reason: str = ""
     detail: str = ""
     violation: object = None
@@ -73,6 +77,8 @@ class _Failure(msgspec.Struct, frozen=True):
 
 
 class _Check(_Failure, frozen=True, kw_only=True):
+    """The stored result of a check. Its first failure is inline, and any further failures are in `others`."""
+
     verdict: Verdict
     isolation: _Isolation | None = None
     others: Sequence[_Failure] = ()

@@ -41,7 +41,7 @@ _last_process: ContextVar[int] = ContextVar("splitbrain_process", default=0)
 
 
 class Recorder:
-    """Records the operations of clients. Safe to use from any thread and from asyncio.
+    """A recorder of the operations of clients. It is safe to use from any thread and from asyncio.
 
     `definite` lists the exception types which prove that an operation did not take effect. `reads` lists the names of
     the read-only operations.

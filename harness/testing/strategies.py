@@ -159,7 +159,7 @@ def _draw_history(
 
 @dataclass(frozen=True)
 class _Step:
-    """Advances a process by one phase: call, take effect or return. With `lost`, a pending call never returns."""
+    """One step of a process: it calls, takes effect or returns. With `lost`, a pending call never returns."""
 
     process: int
     f: str
@@ -194,7 +194,7 @@ class _Call:
 
 @dataclass
 class _HistoryBuilder:
-    """Builds a history: each step advances one process, and operations take effect on an actual register."""
+    """A history under construction. Each step advances one process, and operations act on an actual register."""
 
     processes: int
     arbitrary_results: bool

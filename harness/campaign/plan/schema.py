@@ -143,6 +143,8 @@ _AXIS_ANNOTATIONS = (
 
 
 class _StrictModel(BaseModel):
+    """A table of a plan that refuses unknown settings, and booleans in place of numbers."""
+
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     @field_validator("*", mode="before")
@@ -273,7 +275,7 @@ class Seeds(_StrictModel):
 
 
 class Budget(_StrictModel):
-    """When to start no more runs. Current runs are finished."""
+    """The limits after which a campaign starts no more runs. Current runs are finished."""
 
     wall_s: Duration | None = None
     runs: PositiveCount | None = None
@@ -289,7 +291,7 @@ class Limits(_StrictModel):
 
 
 class Keep(_StrictModel):
-    """What to keep of valid runs: `all`, `failures` (only their results), or the number of runs to keep in full."""
+    """The files to keep of valid runs: `all`, `failures` (only their results), or a number of runs to keep in full."""
 
     valid: Annotated[Literal["all", "failures"] | NonNegativeInt, BeforeValidator(_parse_keep)] = "failures"
     disk_mb: Positive | None = None
@@ -318,7 +320,7 @@ class Shrink(_StrictModel):
 
 
 class Coverage(_StrictModel):
-    """What runs must have exercised to pass the gate."""
+    """The minimum counts of what runs must have exercised to pass the gate."""
 
     faults: NonNegativeInt = 1
     """How often each kind of fault in a cell must have been proven to take place there."""
@@ -336,7 +338,7 @@ class Coverage(_StrictModel):
 
 
 class Gate(_StrictModel):
-    """What must hold for the runs. Rates are fractions: 0.01 is one in a hundred."""
+    """The conditions that the runs must meet. Rates are fractions: 0.01 is one in a hundred."""
 
     max_rate: Annotated[float, Field(gt=0, lt=1)] | None = None
     """The failure rate that the evidence must rule out."""

@@ -52,7 +52,7 @@ class _TolerantWriter(io.RawIOBase):
 
 
 class Streams:
-    """Replaces `sys.stdout` and `sys.stderr` with tolerant streams. A closed descriptor fails on its first write."""
+    """The tolerant streams that replace `sys.stdout` and `sys.stderr`. A closed descriptor fails on its first write."""
 
     def __init__(self) -> None:
         _reserve_standard_descriptors()
