@@ -105,7 +105,7 @@ wheel: ## build dist/*.whl, and remove older ones
 	rm -f dist/*.whl
 	scripts/wheel "$(PYTHON)" dist
 
-clean: ## remove what make made, and the images; run directories stay
+clean: ## remove what make made, and the images; run directories and the record of failed tests stay
 	rm -rf $(VENV) dist build src/splitbrain/compiled .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find . -name __pycache__ -prune -exec rm -rf {} +
 	@! docker version >/dev/null 2>&1 \

@@ -7,10 +7,13 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from zlib import crc32
 
 import pytest
+from ruamel.yaml import YAML
 
-from support import ROOT, tiers
+from splitbrain.harness.environments.local import namespaces
+from support import ROOT, failure_record, tiers
 from support.preloaded import run_forked
 
 CHANGED_TESTS = ROOT / "scripts" / "changed_tests.py"
@@ -55,6 +58,36 @@ def test_cannot_be_interrupted():
 def test_later(): ...
 """
 
+ROTATED = """
+import os, signal, threading, pytest
+from pathlib import Path
+
+pytestmark = [pytest.mark.slow, pytest.mark.rotated]
+
+@pytest.fixture
+def fate(request):
+    file = Path(request.node.callspec.id)
+    fate = file.read_text() if file.exists() else "pass"
+    assert fate != "fail in set-up"
+    yield fate
+    assert fate != "fail in teardown"
+
+@pytest.mark.parametrize("name", [pytest.param(name, marks=MARKS) for name in "abcdefg"])
+def test_case(name, fate):
+    assert fate != "fail"
+    if fate == "skip":
+        pytest.skip()
+    if fate == "crash":
+        os._exit(1)
+    if fate == "hang":
+        signal.signal(signal.SIGALRM, signal.SIG_IGN)
+        threading.Event().wait()
+"""
+"""Seven cases, so one for each night. A file with the name of a case says what happens to the case."""
+FIRST_NIGHT = crc32(b"tests/test_sample.py")
+NIGHT_OF_A = f"--night={FIRST_NIGHT}"
+NIGHT_OF_G = f"--night={FIRST_NIGHT - 1}"
+
 
 @pytest.fixture
 def run_suite(tmp_path):
@@ -95,6 +128,102 @@ def test_a_week_covers_a_sweep_and_each_night_draws_new_examples(run_suite):
     passed = [name for output in outputs for name in list_tests("PASSED", output)]
     assert sorted(passed) == ["law"] * 7 + SWEEP
     assert len(set(map(list_examples, outputs))) == 7
+
+
+@pytest.fixture
+def run_rotated(run_suite, tmp_path):
+    """Return a function that runs `ROTATED` with a fate for some cases, and returns the output."""
+
+    def run_rotated(*options, marks="()", **fates):
+        for name in "abcdefg":
+            (tmp_path / name).write_text(fates.get(name, "pass"))
+        return run_suite(ROTATED.replace("MARKS", marks), *options)
+
+    return run_rotated
+
+
+def list_passed_cases(output):
+    return "".join(sorted(name.removeprefix("case").strip("[]") for name in list_tests("PASSED", output)))
+
+
+@pytest.mark.slow
+def test_a_failed_case_runs_every_night_until_it_passes(run_rotated):
+    run_rotated(a="fail", b="fail in set-up", c="fail in teardown", d="skip")
+    assert list_passed_cases(run_rotated(NIGHT_OF_G, a="fail", b="skip")) == "cg"
+    assert list_passed_cases(run_rotated(NIGHT_OF_G)) == "abg"
+    assert list_passed_cases(run_rotated(NIGHT_OF_G)) == "g"
+
+
+@pytest.mark.slow
+def test_a_case_that_fails_in_its_turn_runs_in_the_next_night(run_rotated):
+    run_rotated(NIGHT_OF_G, g="fail")
+    assert list_passed_cases(run_rotated(NIGHT_OF_A)) == "ag"
+
+
+@pytest.mark.slow
+def test_a_partial_run_forgets_only_the_failures_that_it_has_seen_pass(run_rotated):
+    run_rotated(a="fail", b="fail", c="fail")
+    assert list_passed_cases(run_rotated(NIGHT_OF_G, "-k", "case[a]")) == "a"
+    run_rotated("--setup-only")
+    assert list_passed_cases(run_rotated(NIGHT_OF_G)) == "bcg"
+
+
+@pytest.mark.slow
+def test_a_case_that_crashes_its_worker_runs_again(run_rotated):
+    workers = ["--numprocesses=1", "--dist=worksteal"]
+    run_rotated(*workers, a="fail", b="crash", c="fail")
+    # The second worker starts after `a` has passed, and must still select the same cases as the first.
+    assert list_passed_cases(run_rotated(*workers, NIGHT_OF_G, b="crash")) == "acg"
+    assert list_passed_cases(run_rotated(*workers, NIGHT_OF_G)) == "bg"
+
+
+@pytest.mark.slow
+def test_a_case_whose_hang_ends_the_session_runs_again(run_rotated):
+    output = run_rotated("-k", "case[b]", marks="pytest.mark.timeout(1, func_only=True)", b="hang")
+    assert "in test_case" in output
+    assert list_passed_cases(run_rotated(NIGHT_OF_G)) == "bg"
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(
+    namespaces.why_unavailable() is not None or namespaces.is_inside(), reason="no namespace can be had here"
+)
+def test_a_case_that_fails_inside_the_namespace_runs_again(run_rotated):
+    run_rotated(marks="pytest.mark.local", a="fail", b="skip", c="crash")
+    assert list_passed_cases(run_rotated(NIGHT_OF_G, marks="pytest.mark.local")) == "acg"
+    assert list_passed_cases(run_rotated(NIGHT_OF_G)) == "g"
+
+
+@pytest.mark.slow
+def test_damaged_entries_and_removed_cases_hide_no_failure(run_suite, run_rotated, tmp_path):
+    run_suite(ROTATED.replace("MARKS", "()").replace("test_case", "test_removed").replace('!= "fail"', "is None"))
+    run_rotated(a="fail")
+    entries = list((tmp_path / failure_record.DIRECTORY).iterdir())
+    assert len(entries) == 8
+    for entry in entries:
+        entry.write_bytes(b"\xff\0")
+    assert list_passed_cases(run_rotated(NIGHT_OF_G)) == "ag"
+
+
+@pytest.mark.slow
+def test_an_unusable_record_is_reported(run_rotated, tmp_path):
+    (tmp_path / failure_record.DIRECTORY).touch()
+    (line,) = run_rotated(NIGHT_OF_G).strip().splitlines()
+    assert f"{failure_record.DIRECTORY}: Not a directory; remove it" in line
+    by_day = run_rotated()
+    assert list_passed_cases(by_day) == "abcdefg"
+    assert "cannot be recorded" in by_day
+
+
+def test_the_workflow_carries_the_record_to_the_next_night_even_after_a_failure():
+    job = YAML(typ="safe").load(ROOT / ".github/workflows/nightly-tests.yml")["jobs"]["test"]
+    steps = [step for step in job["steps"] if "actions/cache" in step.get("uses", "") or ".ci/" in step.get("run", "")]
+    restore, run, save = steps
+    assert restore["with"]["path"] == save["with"]["path"] == failure_record.DIRECTORY
+    assert save["with"]["key"].startswith(restore["with"]["restore-keys"])
+    assert "github.run_id" in save["with"]["key"], "a cache cannot be overwritten"
+    assert save["if"] == f"always() && {restore['if']}"
+    assert run["timeout-minutes"] < job["timeout-minutes"]
 
 
 @pytest.mark.slow
